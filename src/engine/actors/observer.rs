@@ -42,7 +42,7 @@ use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
 use crate::domain::resolve::{self, TopicOptions};
-use crate::domain::rule_selection::RuleSelection;
+use crate::domain::rule_selection::{RuleSelection, select_each};
 use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
 use crate::mqtt::properties::Properties;
@@ -322,7 +322,14 @@ impl Observer {
             .filter_map(|(filter, options)| Some((interest(filter)?, Grant::new(*options, session.version))))
             .collect();
         space.change(session.id, &gone, &new);
-        if session.principal.device().is_some() {
+        let select_changed = || {
+            let names = catalog.with_client(session.credential.labels(), session.client_id_value());
+            let grants = added.iter().map(|(filter, it)| (filter.as_str(), Grant::new(*it, session.version)));
+            let ended = removed.iter().map(|(filter, _)| (filter.clone(), RuleSelection::default()));
+            let begun = select_each(&session.principal, grants, &names, self.topics);
+            space.select_filters(session.id, ended.chain(begun).collect())
+        };
+        if session.principal.device().is_some() && !(session.subscriptions.is_long() && select_changed()) {
             self.select(&space, catalog, session);
         }
         let connection = catalog.persistence(session.id).and_then(|it| it.connection).unwrap_or(session.id);
@@ -343,7 +350,7 @@ impl Observer {
             interests.filter_map(|(filter, _)| self.interest(session, filter)).collect();
         space.change(session.id, &gone, &[]);
         if session.principal.device().is_some() {
-            space.select(session.id, RuleSelection::default());
+            space.select(session.id, RuleSelection::default().into());
         }
     }
 

@@ -296,6 +296,11 @@ impl Interest {
     }
 }
 
+/// Every name that [`Interest::delivered_names`] can return for a topic.
+pub(super) fn possible_names(topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> Vec<Arc<str>> {
+    Rename::ALL.into_iter().map(|rename| rename.name(topic)).chain(alias_names(topic, aliases)).collect()
+}
+
 /// The alias forms of a topic. Each alias whose target is a prefix of the topic replaces that prefix.
 pub(super) fn alias_names<'a>(
     topic: &'a CanonicalTopic,

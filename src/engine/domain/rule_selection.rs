@@ -4,6 +4,8 @@
 //! pattern. The index therefore need not track which filter produced a pattern, and unsubscribing from one filter keeps
 //! the patterns of the others. The result does not depend on the labels of other devices, so a change of owner changes
 //! no selection.
+//!
+//! A session with many subscriptions has one selection per filter instead, so that a change need not visit the others.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -48,6 +50,19 @@ pub struct RuleSelection {
     pub subscriptions: usize,
 }
 
+/// The [`RuleSelection`] of a whole session.
+#[derive(Debug)]
+pub enum SessionSelection {
+    Merged(RuleSelection),
+    ByFilter(Vec<(SmolStr, RuleSelection)>),
+}
+
+impl From<RuleSelection> for SessionSelection {
+    fn from(selection: RuleSelection) -> Self {
+        Self::Merged(selection)
+    }
+}
+
 impl RuleEntry {
     /// Whether the entry covers a topic that its pattern matches.
     pub fn admits(&self, topic: &str, registry: &RegistryId, names: &impl Names) -> bool {
@@ -80,6 +95,16 @@ impl RuleSelection {
         self.plain.is_empty() && self.restricted.is_empty()
     }
 
+    /// All entries with their grants.
+    pub(super) fn into_sorted_grants(self) -> Box<[(RuleEntry, Grant)]> {
+        let plain = self.plain.into_iter();
+        let plain = plain
+            .map(|(pattern, granted)| (RuleEntry { pattern, condition: None, exceptions: None }, granted));
+        let mut all: Box<[_]> = plain.chain(self.restricted).collect();
+        all.sort_unstable();
+        all
+    }
+
     /// All entries, without their grants.
     pub fn into_entries(self) -> impl Iterator<Item = RuleEntry> {
         let plain = self.plain.into_iter();
@@ -99,6 +124,31 @@ pub fn select<'a, G: Into<Grant>>(
     let Some(rights) = granted_rights(registry, device, names) else { return RuleSelection::default() };
     let is_application = rights.device.device_type.is_application();
     let readable: Vec<Right<'_>> = rights.list(Action::Subscribe).collect();
+    narrow(subscriptions, &readable, is_application.then_some(registry), options)
+}
+
+/// As [`select`], for each subscription separately.
+pub fn select_each<'a>(
+    principal: &Principal,
+    subscriptions: impl Iterator<Item = (&'a str, Grant)>,
+    names: &impl Names,
+    options: TopicOptions,
+) -> Vec<(SmolStr, RuleSelection)> {
+    let Principal::Device { device, registry } = principal else { return Vec::new() };
+    let rights = granted_rights(registry, device, names);
+    let is_application = rights.as_ref().is_some_and(|it| it.device.device_type.is_application());
+    let readable: Vec<Right<'_>> = rights.iter().flat_map(|it| it.list(Action::Subscribe)).collect();
+    let select = |one| narrow(std::iter::once(one), &readable, is_application.then_some(registry), options);
+    subscriptions.map(|(filter, granted)| (filter.into(), select((filter, granted)))).collect()
+}
+
+/// `application_of` is the subscriber's registry if the subscriber is an application.
+fn narrow<'a, G: Into<Grant>>(
+    subscriptions: impl Iterator<Item = (&'a str, G)>,
+    readable: &[Right<'_>],
+    application_of: Option<&RegistryId>,
+    options: TopicOptions,
+) -> RuleSelection {
     let (mut plain, mut restricted, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
     let mut add = |filter: &str, granted: Grant| {
         for (both, right) in readable.iter().filter_map(|it| Some((it.part_of(filter)?, it))) {
@@ -113,7 +163,7 @@ pub fn select<'a, G: Into<Grant>>(
         }
     };
     for (filter, granted) in subscriptions {
-        if is_application {
+        if let Some(registry) = application_of {
             let (parts, granted) = (grantable_filters(registry, filter, options), granted.into());
             count += usize::from(!parts.is_empty());
             parts.iter().for_each(|part| add(part, granted));

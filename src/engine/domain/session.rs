@@ -21,7 +21,7 @@ use super::pattern::ClientIdValue;
 use super::principal::Principal;
 use super::running_time::RunningInstant;
 use super::stamp::Stamp;
-use super::subscription::{Grant, Subscriptions};
+use super::subscription::{Grant, SubscriptionStarts, Subscriptions};
 use super::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
@@ -144,8 +144,8 @@ pub struct Persistence {
     pub left_at: Option<Timestamp>,
     /// [`Self::left_at`] in running time. A tick sets this when pauses keep the session beyond [`Self::expires_at`].
     pub postponed_from: Option<RunningInstant>,
-    /// When each subscription was created, in the order of [`Session::subscriptions`].
-    pub subscribed: Box<[Stamp]>,
+    /// When each of [`Session::subscriptions`] was created.
+    pub subscribed: SubscriptionStarts,
 }
 
 impl Persistence {

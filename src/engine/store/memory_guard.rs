@@ -163,8 +163,8 @@ fn growth(command: &Command, catalog: &Catalog) -> Option<(SpaceId, SharedResour
             .then(|| (open.principal.space(), SharedResource::Connections)),
         Command::ChangeSubscriptions(change) => {
             let session = catalog.subscriber_of(change.id)?;
-            let known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
-            let adds_filter = change.added.iter().any(|(filter, _)| !known.contains(filter.as_str()));
+            let known = session.subscriptions.lookup();
+            let adds_filter = change.added.iter().any(|(filter, _)| known(filter).is_none());
             adds_filter.then(|| (session.principal.space(), SharedResource::Connections))
         }
         _ => None,

@@ -32,7 +32,6 @@ use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::characters::is_sendable;
 use crate::mqtt::qos::QoS;
-use crate::mqtt::topic;
 use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
 use crate::store::Feature;
@@ -397,8 +396,7 @@ fn to_connections(
 /// The options of a session's subscriptions that match the topic `name`. Plain matching is enough, because a message is
 /// always delivered under a name that the session's filters match.
 pub(crate) fn asked(session: Option<&Arc<Session>>, name: &str) -> Vec<SubscriptionOptions> {
-    let subscriptions = session.into_iter().flat_map(|it| it.subscriptions.iter());
-    subscriptions.filter(|(filter, _)| topic::matches(filter, name)).map(|(_, asked)| asked).collect()
+    session.into_iter().flat_map(|it| it.subscriptions.matching(name)).map(|(_, asked)| asked).collect()
 }
 
 /// Yields the subscribers on this node, and merges the others into `remotes`.

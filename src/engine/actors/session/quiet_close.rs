@@ -9,7 +9,6 @@ use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::SharedResource;
 use crate::domain::principal::Principal;
 use crate::domain::session::{Session, SessionId};
-use crate::domain::subscription::split_shared;
 
 /// A client that was offline for less time may be reconnecting in a loop.
 const OFFLINE_MIN_S: u64 = 30;
@@ -33,7 +32,7 @@ pub(super) fn may_wait(catalog: &Catalog, id: SessionId, epoch: u64) -> bool {
         // Without subscriptions, a CONNACK waits for the other nodes only after a takeover.
         && !session.subscriptions.is_empty()
         // A member of a shared subscription would keep its turns.
-        && session.subscriptions.iter().all(|(filter, _)| split_shared(filter).is_none())
+        && session.subscriptions.shared().next().is_none()
         // Only the close returns an unacknowledged command to the mailbox.
         && catalog.commands_of(device).iter().all(|it| it.is_done() || it.carrier.is_none())
         // Lifecycle events and the health checks of rollouts tell a DISCONNECT from a takeover.

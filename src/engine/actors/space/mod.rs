@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rookery_thresholds::Threshold;
+use smol_str::SmolStr;
 
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::reindex::Reindexing;
@@ -40,7 +41,7 @@ use crate::domain::pattern::named_device;
 use crate::domain::principal::SpaceId;
 use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
-use crate::domain::rule_selection::RuleSelection;
+use crate::domain::rule_selection::{RuleSelection, SessionSelection};
 use crate::domain::session::SessionId;
 use crate::domain::subscription::Grant;
 use crate::store::queues::QueueAllowance;
@@ -169,13 +170,26 @@ impl Space {
     }
 
     /// Replaces what a session receives because of the topic rules. For the observer only, like [`Self::change`].
-    pub fn select(&self, session: SessionId, selection: RuleSelection) {
+    pub fn select(&self, session: SessionId, selection: SessionSelection) {
         self.reindexing.skip(session);
         let mut index = self.index.write();
         if index.select(session, selection) {
             self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
             self.index_epoch.fetch_add(1, Ordering::Release);
         }
+    }
+
+    /// As [`Self::select`], for some filters of a session. Returns false if the caller must select all of them instead.
+    pub fn select_filters(&self, session: SessionId, filters: Vec<(SmolStr, RuleSelection)>) -> bool {
+        // During a pass, the session's other filters may still follow older rules.
+        if self.reindexing.is_running() {
+            return false;
+        }
+        let mut index = self.index.write();
+        let is_done = index.select_filters(session, filters);
+        self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
+        self.index_epoch.fetch_add(1, Ordering::Release);
+        is_done
     }
 
     /// Runs [`Self::select`] in the background for all sessions of a registry, with the topic rules in `catalog`.

@@ -103,19 +103,32 @@ fn interest_of(
     })
 }
 
+/// Marks the filters that get no stored messages: shared ones, and repeated ones that want them only once.
+fn omit_stored(session: &Session, requests: &mut [FilterRequest]) {
+    let known = session.subscriptions.lookup();
+    for asked in requests {
+        if split_shared(&asked.filter).is_some()
+            || asked.retain_handling == RetainHandling::SendIfNew && known(&asked.filter).is_some()
+        {
+            asked.retain_handling = RetainHandling::DoNotSend;
+        }
+    }
+}
+
 /// Refuses shared subscriptions beyond `max`. Each one can have a queue in every partition, so the higher limit of
 /// backends does not apply to them.
-fn limit_shared<'a>(
-    mut filters: HashSet<&'a str>,
-    requests: &'a [FilterRequest],
+fn limit_shared(
+    session: &Session,
+    requests: &[FilterRequest],
     interests: &mut [Result<Interest, SubscriptionFault>],
     max: usize,
 ) {
-    filters.retain(|filter| split_shared(filter).is_some());
+    let mut known: Option<HashSet<&str>> = None;
     for (asked, interest) in requests.iter().zip(interests) {
         if interest.is_err() || split_shared(&asked.filter).is_none() {
             continue;
         }
+        let filters = known.get_or_insert_with(|| session.subscriptions.shared().collect());
         if filters.len() < max {
             filters.insert(&asked.filter);
         } else if !filters.contains(asked.filter.as_str()) {
@@ -214,17 +227,9 @@ impl SpaceActor {
             // The session has ended, so the connection is normally already closing. This reason is only a fallback.
             return request.reply.close(CloseReason::NodeGone);
         };
-        let known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
-        for asked in &mut request.requests {
-            let is_known = || known.contains(asked.filter.as_str());
-            if split_shared(&asked.filter).is_some()
-                || asked.retain_handling == RetainHandling::SendIfNew && is_known()
-            {
-                asked.retain_handling = RetainHandling::DoNotSend;
-            }
-        }
+        omit_stored(&session, &mut request.requests);
         let mut interests = self.interests(&session, &request);
-        limit_shared(known, &request.requests, &mut interests, services.settings.subscriptions_max);
+        limit_shared(&session, &request.requests, &mut interests, services.settings.subscriptions_max);
         let needs_snapshot = request.requests.iter().zip(&interests).any(|(asked, interest)| {
             let is_queued = session.id != id && asked.options.qos != QoS::AtMostOnce;
             !is_queued
@@ -391,8 +396,9 @@ impl SpaceActor {
             return reply.close(CloseReason::NodeGone);
         };
         // Match and deduplicate the filters in one pass, because a packet may have 100,000 of them.
-        let mut known: HashSet<&str> = session.subscriptions.iter().map(|(filter, _)| filter).collect();
-        let existed: Vec<bool> = filters.iter().map(|filter| known.remove(filter.as_str())).collect();
+        let (known, mut seen) = (session.subscriptions.lookup(), HashSet::new());
+        let existed: Vec<bool> =
+            filters.iter().map(|filter| known(filter).is_some() && seen.insert(filter)).collect();
         let removed = filters.into_iter().zip(&existed).filter(|(_, existed)| **existed);
         let removed: Vec<_> = removed.map(|(filter, _)| filter).collect();
         let answer = Unsubscribed { packets, existed };

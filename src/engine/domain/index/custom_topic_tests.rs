@@ -12,6 +12,7 @@ use crate::domain::pattern::EXCEPT;
 use crate::domain::permission::{Action, decide};
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rule_selection;
+use crate::domain::subscription::Grant;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::topic::levels_match;
 
@@ -51,13 +52,29 @@ fn names(patterns: &[String]) -> Fixture {
     Fixture::with_rules(&["nothing/of/this"], &patterns)
 }
 
-/// Updates the index as a node does after a subscription or permission changes.
-fn select(index: &mut SubscriptionIndex<u8>, names: &Fixture, held: &Held, session: u8) {
-    let filters = held.get(&session).into_iter().flatten().map(|(filter, qos)| (filter.as_str(), *qos));
-    index.select(
-        session,
-        rule_selection::select(&principal(who(session)), filters, names, TopicOptions::default()),
-    );
+/// Updates the index as a node does after a permission, or the subscription to the filter `changed`, has changed.
+fn select(
+    index: &mut SubscriptionIndex<u8>,
+    names: &Fixture,
+    held: &Held,
+    session: u8,
+    changed: Option<&str>,
+) {
+    let filters =
+        held.get(&session).into_iter().flatten().map(|(filter, qos)| (filter.as_str(), Grant::from(*qos)));
+    let (who, options) = (principal(who(session)), TopicOptions::default());
+    if filters.clone().count() <= 2 {
+        index.select(session, rule_selection::select(&who, filters, names, options));
+        return;
+    }
+    let all = rule_selection::select_each(&who, filters, names, options);
+    let is_amended = changed.is_some_and(|filter| {
+        let selection = all.iter().find(|it| it.0 == filter).map(|it| it.1.clone());
+        index.select_filters(session, vec![(filter.into(), selection.unwrap_or_default())])
+    });
+    if !is_amended {
+        index.select(session, rule_selection::SessionSelection::ByFilter(all));
+    }
 }
 
 fn expected(names: &Fixture, held: &Held, topic: &str) -> Option<Vec<(u8, QoS)>> {
@@ -89,7 +106,7 @@ proptest! {
         for (number, (session, filter, strong, dice)) in steps.into_iter().enumerate() {
             if number == changed_at {
                 names = self::names(&after);
-                held.keys().for_each(|session| select(&mut index, &names, &held, *session));
+                held.keys().for_each(|session| select(&mut index, &names, &held, *session, None));
             }
             let who = principal(who(session));
             let Some(interest) = resolve::granted(&who, &filter, TopicOptions::default()) else { continue };
@@ -99,9 +116,9 @@ proptest! {
             } else {
                 let qos = if strong { QoS::AtLeastOnce } else { QoS::AtMostOnce };
                 index.insert(&interest, session, qos);
-                filters.insert(filter, qos);
+                filters.insert(filter.clone(), qos);
             }
-            select(&mut index, &names, &held, session);
+            select(&mut index, &names, &held, session, Some(&filter));
         }
         let mut found = Matches::new();
         for topic in topics {
@@ -117,7 +134,7 @@ proptest! {
                 let interest = resolve::granted(&principal(who(session)), filter, TopicOptions::default());
                 prop_assert!(index.remove(&interest.unwrap(), session));
             }
-            select(&mut index, &names, &held, session);
+            select(&mut index, &names, &held, session, None);
         }
         prop_assert!(index.holds_nothing());
     }

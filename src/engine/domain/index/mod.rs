@@ -10,9 +10,10 @@
 //!   would hold the write lock for 100 ms.
 //!
 //! Reading order: `subscribers` (the subscribers of one filter), `trie` (wildcard filters), `filters` (all filters of
-//! one scope), `restricted` (exceptions and applications), `matches` (lookup results), and this file for the whole
-//! space.
+//! one scope), `restricted` (exceptions and applications), `by_filter` (rules for sessions with many subscriptions),
+//! `matches` (lookup results), and this file for the whole space.
 
+mod by_filter;
 mod filters;
 mod matches;
 mod restricted;
@@ -26,8 +27,11 @@ mod model_tests;
 
 use std::collections::BTreeMap;
 
+use smol_str::SmolStr;
+
 pub use matches::{Matches, NameGroup};
 
+use self::by_filter::ByFilterIndex;
 use self::filters::FilterIndex;
 use self::restricted::RestrictedIndex;
 use self::subscribers::{Subscriber, SubscriberSet};
@@ -35,7 +39,7 @@ use super::address::{CanonicalTopic, TopicClass};
 use super::id::DeviceId;
 use super::interest::{AliasReader, Form, Interest, Rename, Scope, alias_names};
 use super::permission::{Side, reads};
-use super::rule_selection::{CustomSelection, RuleSelection};
+use super::rule_selection::{CustomSelection, RuleSelection, SessionSelection};
 use super::subscription::Grant;
 
 /// All subscriptions of one space. `K` identifies a session.
@@ -53,6 +57,7 @@ pub struct SubscriptionIndex<K> {
     /// The custom topic patterns that [`Self::select_custom`] has indexed for each subscriber.
     selected: BTreeMap<K, CustomSelection>,
     restricted: RestrictedIndex<K>,
+    by_filter: ByFilterIndex<K>,
     registry_aliases: FilterIndex<K>,
     device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
     subscriptions: usize,
@@ -70,6 +75,7 @@ impl<K> Default for SubscriptionIndex<K> {
             custom: FilterIndex::default(),
             selected: BTreeMap::new(),
             restricted: RestrictedIndex::default(),
+            by_filter: ByFilterIndex::default(),
             registry_aliases: FilterIndex::default(),
             device_aliases: BTreeMap::new(),
             subscriptions: 0,
@@ -155,7 +161,29 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     ///
     /// Other patterns are recomputed for removal. These patterns are stored instead, because the topic rules that
     /// produced them may have changed by then.
-    pub fn select(&mut self, subscriber: K, selection: RuleSelection) -> bool {
+    pub fn select(&mut self, subscriber: K, selection: impl Into<SessionSelection>) -> bool {
+        let was_by_filter = self.by_filter.remove(subscriber);
+        match selection.into() {
+            SessionSelection::Merged(selection) => self.select_merged(subscriber, selection) || was_by_filter,
+            SessionSelection::ByFilter(filters) => {
+                self.select_merged(subscriber, RuleSelection::default());
+                self.by_filter.select(subscriber, filters);
+                true
+            }
+        }
+    }
+
+    /// Replaces what a session receives through some of its filters. Does nothing and returns false unless the
+    /// session's selection is [`SessionSelection::ByFilter`].
+    pub fn select_filters(&mut self, subscriber: K, filters: Vec<(SmolStr, RuleSelection)>) -> bool {
+        let is_by_filter = self.by_filter.contains(subscriber);
+        if is_by_filter {
+            self.by_filter.select(subscriber, filters);
+        }
+        is_by_filter
+    }
+
+    fn select_merged(&mut self, subscriber: K, selection: RuleSelection) -> bool {
         let RuleSelection { plain, restricted, subscriptions } = selection;
         let is_restricted = !self.restricted.is_empty() || !restricted.is_empty() || subscriptions > 0;
         let has_changed = is_restricted && self.restricted.select(subscriber, (restricted, subscriptions));
@@ -194,7 +222,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         for subscriber in kept {
             other.select_custom(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
             other.restricted.select(subscriber, self.restricted.take(subscriber));
+            other.by_filter.take_from(&mut self.by_filter, subscriber);
         }
+        std::mem::swap(&mut self.by_filter, &mut other.by_filter);
         std::mem::swap(&mut self.custom, &mut other.custom);
         std::mem::swap(&mut self.selected, &mut other.selected);
         std::mem::swap(&mut self.restricted, &mut other.restricted);
@@ -243,7 +273,12 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             }
         }
         if !self.restricted.is_empty() {
-            self.restricted.visit(topic.as_str(), label, |key, granted| out.collect_canonical(key, granted));
+            self.restricted.visit(topic.as_str(), &label, |key, granted| out.collect_canonical(key, granted));
+        }
+        if !self.by_filter.entries.is_empty() {
+            self.by_filter
+                .entries
+                .visit(topic.as_str(), &label, |(key, _), granted| out.collect_canonical(key, granted));
         }
         out.discard_collected_if(Rename::DollarLess, has_strict_topics);
         out.name_collected(|rename| rename.name(topic));
@@ -267,17 +302,17 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
 
     /// The number of subscriptions: distinct pairs of subscriber and filter.
     pub fn len(&self) -> usize {
-        self.subscriptions + self.restricted.subscriptions
+        self.subscriptions + self.restricted.subscriptions + self.by_filter.entries.subscriptions
     }
 
     /// Whether the rules give any subscriber built-in topics.
     pub fn has_built_in_entries(&self) -> bool {
-        self.restricted.has_built_in_entries()
+        self.restricted.has_built_in_entries() || self.by_filter.entries.has_built_in_entries()
     }
 
     /// Whether the rules give any subscriber monitoring topics.
     pub fn has_monitoring_entries(&self) -> bool {
-        self.restricted.monitoring > 0
+        self.restricted.monitoring + self.by_filter.entries.monitoring > 0
     }
 
     /// Whether all internal structures are empty, as they must be after the last subscription is removed.
@@ -288,6 +323,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         self.devices.is_empty()
             && self.selected.is_empty()
             && self.restricted.holds_nothing()
+            && self.by_filter.holds_nothing()
             && self.monitoring.is_empty()
             && self.device_aliases.is_empty()
             && self.every_monitoring.is_empty()

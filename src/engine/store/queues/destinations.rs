@@ -17,9 +17,8 @@ use crate::domain::queue::copies::{self, CopySet, QueueCopy};
 use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::session::{EVERY_PARTITION, SessionId};
 use crate::domain::stamp::Stamp;
-use crate::domain::subscription::{Grant, SubscriptionOptions};
+use crate::domain::subscription::Grant;
 use crate::mqtt::qos::QoS;
-use crate::mqtt::topic;
 
 /// The subscription indices of a node.
 pub trait SubscriberIndex {
@@ -104,17 +103,6 @@ impl Destinations {
         })
     }
 
-    /// The options of the subscriptions through which a session gets the message as `name`.
-    fn options(
-        &self,
-        catalog: &Catalog,
-        session: SessionId,
-        name: &str,
-    ) -> impl Iterator<Item = SubscriptionOptions> {
-        let older = catalog.subscribed_since(session).filter(|(_, _, since)| *since <= self.stamp);
-        older.filter(move |(filter, ..)| topic::matches(filter, name)).map(|(_, options, _)| options)
-    }
-
     /// The subscribers with queues, in slices: the partition, the position of the name, and the range in its group.
     fn slices(&self) -> impl Iterator<Item = (u16, usize, Range<usize>)> {
         self.subscribers.groups.iter().enumerate().flat_map(move |(position, group)| {
@@ -136,7 +124,10 @@ impl Destinations {
             let NameGroup { name, targets } = &self.subscribers.groups[position];
             let gets_copy = |&(session, granted): &(SessionId, Grant)| {
                 copies::is_queued(session, granted)
-                    && self.options(catalog, session, name).any(|options| options.qos != QoS::AtMostOnce)
+                    && catalog
+                        .subscribed_by(session, name, self.stamp)
+                        .iter()
+                        .any(|options| options.qos != QoS::AtMostOnce)
             };
             if affected >> partition & 1 == 0 && targets[range].iter().any(gets_copy) {
                 affected |= 1 << partition;
@@ -167,7 +158,7 @@ impl QueueSearch {
     /// subscription that has ended since then needs no copy.
     pub(super) fn advance(&mut self, catalog: &Catalog, max: usize) -> usize {
         let destinations = &*self.destinations;
-        let options = |session, _, name: &str| Some(destinations.options(catalog, session, name).collect());
+        let options = |session, _, name: &str| Some(catalog.subscribed_by(session, name, destinations.stamp));
         let mut count = 0;
         while count < max
             && let Some((position, range)) = self.remaining.pop()

@@ -13,7 +13,6 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::command::{Backfill, QueueChange, QueueCommand};
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, QueuedMessage};
 use crate::domain::session::SessionId;
-use crate::mqtt::topic;
 
 /// The number of messages in a page. The next page is appended when the queue holds fewer messages.
 const PAGE_MESSAGES: Threshold<u64> = Threshold::new(256, 4);
@@ -191,8 +190,7 @@ pub(super) fn record_missed(
             };
             missed.insert(name, Arc::new(value));
         } else if let Ok(name) = std::str::from_utf8(name) {
-            let subscribed = session.subscriptions.iter().map(|(filter, _)| filter);
-            filters.extend(subscribed.filter(|filter| topic::matches(filter, name)));
+            filters.extend(session.subscriptions.matching(name).map(|(filter, _)| filter));
         }
     }
     let mut changes = Vec::new();

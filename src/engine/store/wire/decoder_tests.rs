@@ -16,7 +16,7 @@ use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::running_time::RunningInstant;
 use crate::domain::session::{Persistence, Session};
 use crate::domain::sleeping_fleet::SleepingFleet;
-use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
+use crate::domain::subscription::{SubscriptionOptions, SubscriptionStarts, Subscriptions};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
@@ -107,7 +107,7 @@ fn unusual_session(session: &Session, state: &Persistence) -> Record {
     let state = Persistence {
         connection: Some(session.id),
         postponed_from: Some(RunningInstant(5)),
-        subscribed: [state.attached; 2].into(),
+        subscribed: SubscriptionStarts::new(&session.subscriptions, &[state.attached; 2]).unwrap(),
         ..state.clone()
     };
     Record::PersistentSession { session: session.into(), state: state.into(), seen: None }

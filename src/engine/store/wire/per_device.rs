@@ -25,7 +25,7 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::running_time::RunningInstant;
 use crate::domain::session::{Persistence, Session, SessionId};
 use crate::domain::stamp::Stamp;
-use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
+use crate::domain::subscription::{SubscriptionOptions, SubscriptionStarts, Subscriptions};
 use crate::domain::timestamp::Timestamp;
 
 /// Longer lists of subscriptions are left to prost, because the check for duplicates here is quadratic.
@@ -64,13 +64,9 @@ impl PerDeviceDecoder {
             connection: fields.optional(3, |it, number| session_id(it.message(number)?))?,
             attached: stamp(fields.message(4)?)?,
             left_at: optional_time(&mut fields, 5)?,
-            // A copy has the exact size, whereas shrinking the vector could keep its larger block.
-            subscribed: fields.repeated(6, stamp)?.as_slice().into(),
+            subscribed: SubscriptionStarts::new(&session.subscriptions, &fields.repeated(6, stamp)?)?,
             postponed_from: fields.optional(170, Fields::fixed)?.map(RunningInstant),
         };
-        if session.subscriptions.len() != state.subscribed.len() {
-            return None;
-        }
         fields.finish(Record::PersistentSession { session, state: Arc::new(state), seen: None })
     }
 

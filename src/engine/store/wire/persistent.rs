@@ -20,7 +20,7 @@ use crate::domain::running_time::{ExpiryPause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
 use crate::domain::silent_after::SilentAfter;
 use crate::domain::stamp::Stamp;
-use crate::domain::subscription::Subscriptions;
+use crate::domain::subscription::{SubscriptionStarts, Subscriptions};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
@@ -171,23 +171,27 @@ pub(super) fn persistent_to_wire(
         attached: Some(stamp_to_wire(state.attached)),
         left_at: state.left_at.map(|at| at.nanoseconds),
         postponed_from: state.postponed_from.map(|from| from.0),
-        subscribed: state.subscribed.iter().copied().map(stamp_to_wire).collect(),
+        subscribed: state
+            .subscribed
+            .iter(&session.subscriptions)
+            .map(|(_, stamp)| stamp_to_wire(stamp))
+            .collect(),
         seen: seen.map(seen_to_wire),
     }
 }
 
 pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Record, WireError> {
     let session = session_from_wire(required(stored.session, "session")?)?;
-    if session.subscriptions.len() != stored.subscribed.len() {
-        return Err(WireError::Malformed { field: "subscribed" });
-    }
+    let starts: Vec<_> =
+        stored.subscribed.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?;
     let state = Persistence {
         expiry_s: stored.expiry_s,
         connection: optional_id(stored.connection)?,
         attached: stamp_from_wire(stored.attached)?,
         left_at: stored.left_at.map(time),
         postponed_from: stored.postponed_from.map(RunningInstant),
-        subscribed: stored.subscribed.into_iter().map(Some).map(stamp_from_wire).collect::<Result<_, _>>()?,
+        subscribed: SubscriptionStarts::new(&session.subscriptions, &starts)
+            .ok_or(WireError::Malformed { field: "subscribed" })?,
     };
     let seen = stored.seen.map(seen_from_wire).transpose()?.map(Arc::new);
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })

@@ -46,14 +46,16 @@ enum CursorSource {
     Rule(RuleEntry),
 }
 
-/// A part of a subscription, with the next message that it may select.
-struct Cursor<'a> {
+/// A part of a subscription.
+struct Cursor {
     source: CursorSource,
     asked: SubscriptionOptions,
     /// The position of the subscription among the filters of the backfill.
     rank: usize,
-    next: Option<&'a Arc<StoredMessage>>,
 }
+
+/// The next message that each cursor may select, by topic.
+type Upcoming<'a> = BTreeMap<&'a str, (&'a StoredMessage, Vec<Cursor>)>;
 
 impl Catalog {
     /// The next messages, up to about `count` and `bytes_max`, and the topic after which any following page begins.
@@ -68,22 +70,21 @@ impl Catalog {
     ) -> (Vec<QueuedMessage>, Option<SmolStr>) {
         let Some(session) = self.session(session) else { return (Vec::new(), None) };
         let space = session.principal.space();
-        let mut cursors = self.cursors(session, backfill, settings.topics);
+        let mut upcoming = Upcoming::new();
+        for cursor in self.cursors(session, backfill, settings.topics) {
+            self.advance_cursor(cursor, &space, &backfill.after, &mut upcoming);
+        }
         let (mut messages, mut bytes, mut after) = (Vec::new(), 0, None);
         for looks in 1.. {
-            let Some(stored) = cursors.iter().filter_map(|it| it.next).min_by_key(|it| &it.topic) else {
-                break;
-            };
+            let Some((_, (stored, cursors))) = upcoming.pop_first() else { break };
             let mut names: BTreeMap<Arc<str>, Vec<SubscriptionOptions>> = BTreeMap::new();
             let mut rank = usize::MAX;
-            for cursor in
-                cursors.iter_mut().filter(|it| it.next.is_some_and(|next| Arc::ptr_eq(next, stored)))
-            {
+            for cursor in cursors {
                 if let Some(name) = self.name_for(&cursor.source, &space, stored) {
                     names.entry(name).or_default().push(cursor.asked);
                     rank = rank.min(cursor.rank);
                 }
-                cursor.next = self.next_of(&cursor.source, &space, &stored.topic);
+                self.advance_cursor(cursor, &space, &stored.topic, &mut upcoming);
             }
             let properties =
                 stored.sendable_at(stored.at).filter(|_| (stored.index, stored.offset) <= backfill.since);
@@ -105,7 +106,7 @@ impl Catalog {
                 messages.push((rank, message));
             }
             let is_full = messages.len() >= count || bytes >= bytes_max || looks == SCANNED_TOPICS_MAX.get();
-            if is_full && cursors.iter().any(|cursor| cursor.next.is_some()) {
+            if is_full && !upcoming.is_empty() {
                 after = Some(SmolStr::new(&*stored.topic));
                 break;
             }
@@ -114,11 +115,12 @@ impl Catalog {
         (messages.into_iter().map(|(_, message)| message).collect(), after)
     }
 
-    fn cursors(&self, session: &Session, backfill: &Backfill, topics: TopicOptions) -> Vec<Cursor<'_>> {
+    fn cursors(&self, session: &Session, backfill: &Backfill, topics: TopicOptions) -> Vec<Cursor> {
         let (principal, space, mut cursors) = (&session.principal, session.principal.space(), Vec::new());
         let ranks: BTreeMap<&str, usize> = backfill.filters.iter().map(SmolStr::as_str).zip(0..).collect();
-        for (filter, asked) in session.subscriptions.iter() {
-            let Some(&rank) = ranks.get(filter).filter(|_| asked.qos != QoS::AtMostOnce) else { continue };
+        let known = session.subscriptions.lookup();
+        for (filter, rank) in ranks {
+            let Some(asked) = known(filter).filter(|asked| asked.qos != QoS::AtMostOnce) else { continue };
             let permanent = resolve::filter(principal, filter, self, topics).ok().and_then(|it| it.stored());
             let mut sources: Vec<_> =
                 permanent.into_iter().flat_map(|it| it.filters).map(CursorSource::Permanent).collect();
@@ -131,22 +133,28 @@ impl Catalog {
                     entries.filter(|it| reads_custom || it.reads_permanent()).map(CursorSource::Rule),
                 );
             }
-            for source in sources {
-                let next = self.next_of(&source, &space, &backfill.after);
-                cursors.push(Cursor { source, asked, rank, next });
-            }
+            cursors.extend(sources.into_iter().map(|source| Cursor { source, asked, rank }));
         }
         cursors
     }
 
-    fn next_of(&self, source: &CursorSource, space: &SpaceId, after: &str) -> Option<&Arc<StoredMessage>> {
-        match (source, space) {
+    fn advance_cursor<'a>(
+        &'a self,
+        cursor: Cursor,
+        space: &SpaceId,
+        after: &str,
+        upcoming: &mut Upcoming<'a>,
+    ) {
+        let next = match (&cursor.source, space) {
             (CursorSource::Permanent(stored), _) => self.stored_after(space, stored.filter(), after),
             (CursorSource::Custom(filter), _) => self.stored_after(space, filter, after),
             (CursorSource::Rule(entry), SpaceId::Registry(registry)) => {
                 self.candidate_after(registry, entry, after)
             }
             (CursorSource::Rule(_), SpaceId::Broker(_)) => None,
+        };
+        if let Some(next) = next {
+            upcoming.entry(&next.topic).or_insert((next, Vec::new())).1.push(cursor);
         }
     }
 

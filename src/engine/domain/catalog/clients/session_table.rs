@@ -127,6 +127,9 @@ impl<State: Clone> Sessions<State> {
         id: SessionId,
         list: Subscriptions,
     ) -> Subscriptions {
+        if !list.is_worth_sharing() {
+            return list;
+        }
         let mut near =
             self.table.range(..=id).rev().take(COMPARED_SESSIONS).map(|(_, (it, _))| &it.subscriptions);
         near.find(|known| **known == list).cloned().unwrap_or(list)
@@ -253,7 +256,7 @@ impl<State: Clone> Sessions<State> {
     fn count_reader(&mut self, before: Option<&Session>, after: Option<&Session>) {
         let reads = |session: &&Session| {
             (matches!(session.principal, Principal::Registry(_)) || session.device_type.is_application())
-                && session.subscriptions.iter().any(|(filter, _)| filter.starts_with(LIFECYCLE))
+                && session.subscriptions.has_prefix(LIFECYCLE)
         };
         if let Some(before) = before.filter(reads) {
             count_down(&mut self.lifecycle_readers, before.principal.space());

@@ -1,6 +1,5 @@
 //! Opens and closes sessions, and changes their subscriptions.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -22,21 +21,12 @@ use crate::domain::id::TokenId;
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{ClientName, CloseCause, DisplacementCause, Session, SessionId};
-use crate::domain::stamp::Stamp;
-use crate::domain::subscription::{SubscriptionOptions, Subscriptions, split_shared};
+use crate::domain::subscription::{
+    SubscriptionEdit, SubscriptionLimits, SubscriptionOptions, Subscriptions, split_shared,
+};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::SubackCode;
 use crate::mqtt::qos::QoS;
-
-/// Maximum bytes of all topic filters of one session; beyond it filters are rejected.
-pub const SUBSCRIPTION_BYTES_MAX: usize = 512 * 1024;
-
-/// From format 4 on, a backend may exceed [`SUBSCRIPTION_BYTES_MAX`] up to this stored size. A session is one snapshot
-/// record, and a record is limited to 5 MiB.
-const BACKEND_STORED_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// The most that a snapshot stores for a subscription in addition to its filter.
-const SUBSCRIPTION_OVERHEAD_BYTES: usize = 64;
 
 impl Catalog {
     /// Records that a node began an epoch or stopped serving (`None`), and ends the sessions of its other epochs.
@@ -219,43 +209,38 @@ impl Catalog {
         let subscriber = connection.and_then(|connection| self.subscriber_of(connection.id));
         let before = Arc::clone(subscriber.ok_or(Rejection::SessionOver { id: input.id })?);
         let is_persistent = before.id != input.id;
-        let mut edit = Edit::new(
-            &before.subscriptions,
-            self.has(Gate::BACKEND_SUBSCRIPTION_LIMITS) && before.has_backend_limits(),
-        );
-        for filter in &input.removed {
-            edit.remove(filter);
-        }
-        let max = usize::try_from(input.subscriptions_max).unwrap_or(usize::MAX);
-        let mut add = |filter, options: SubscriptionOptions| match split_shared(SmolStr::as_str(filter)) {
-            None => edit.add(filter, options, max),
-            Some(_) if !self.admits_member(&before, filter) => SubackCode::Failure,
-            // Cap at QoS 1, because a started QoS 2 delivery cannot move to another member (MQTT5-4.8.2-5).
-            Some(_) => edit.add(
-                filter,
-                SubscriptionOptions { qos: options.qos.min(QoS::AtLeastOnce), ..options },
-                max,
-            ),
+        let limits = SubscriptionLimits {
+            count_max: usize::try_from(input.subscriptions_max).unwrap_or(usize::MAX),
+            may_be_large: self.has(Gate::BACKEND_SUBSCRIPTION_LIMITS) && before.has_backend_limits(),
         };
-        let codes: Vec<_> = input.added.iter().map(|(filter, options)| add(filter, *options)).collect();
-        let item = is_persistent.then(|| self.wanted_stored(&before, input, &codes, position)).flatten();
+        let requests = input.added.iter().map(|(filter, options)| match split_shared(filter) {
+            None => Some((filter, *options)),
+            Some(_) if !self.admits_member(&before, filter) => None,
+            // Cap at QoS 1, because a started QoS 2 delivery cannot move to another member (MQTT5-4.8.2-5).
+            Some(_) => {
+                Some((filter, SubscriptionOptions { qos: options.qos.min(QoS::AtLeastOnce), ..*options }))
+            }
+        });
+        let edit = SubscriptionEdit::new(&before.subscriptions, &input.removed, requests, limits);
+        let item = is_persistent.then(|| self.wanted_stored(&before, input, &edit.codes, position)).flatten();
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
 
-        let Edit { list, added, removed, .. } = edit;
-        if !added.is_empty() || !removed.is_empty() {
-            let subscriptions =
-                Subscriptions::new(list.iter().flatten().copied()).expect("filters with U+0000 were refused");
+        if !edit.is_empty() {
+            let subscriptions = edit.result();
             let subscriptions = match is_persistent {
                 true => self.persistent.sessions.deduplicated(before.id, subscriptions),
                 false => self.sessions.deduplicated(before.id, subscriptions),
             };
             let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
             if is_persistent {
-                self.restamp(session.id, list.iter().map(Option::is_some));
+                let now = self.next_stamp();
+                self.persistent
+                    .change(session.id, |it| it.subscribed.update(&edit, &session.subscriptions, now));
                 self.persistent.sessions.update(&session);
             } else {
                 self.sessions.update(&session);
             }
+            let (added, removed) = (edit.added, edit.removed);
             for (filter, _) in removed.iter().filter(|(it, _)| split_shared(it).is_some()) {
                 if session.subscriptions.get(filter).is_none() {
                     self.leave_shared_subscription(&session, filter, events);
@@ -275,7 +260,7 @@ impl Catalog {
             self.advance_label_index();
         }
         let spooled = item.map(|item| self.add_to_spool(item, None, events));
-        Ok(Outcome::SubscriptionsChanged { position, codes, spooled })
+        Ok(Outcome::SubscriptionsChanged { position, codes: edit.codes, spooled })
     }
 
     /// The spool item that queues stored messages for a persistent session's new subscriptions, if any are needed.
@@ -293,17 +278,6 @@ impl Catalog {
         let filters: Vec<SmolStr> = queued.map(|(((filter, _), _), _)| filter.clone()).collect();
         let is_needed = !filters.is_empty() && self.has_stored_messages(&session.principal.space());
         is_needed.then_some(SpoolItem::Subscribed { session: session.id, filters, position })
-    }
-
-    /// Updates the start stamps of a persistent session's subscriptions. `are_kept` has a flag for each old
-    /// subscription, followed by one for each new subscription.
-    fn restamp(&mut self, id: SessionId, are_kept: impl Iterator<Item = bool>) {
-        let now: Stamp = self.next_stamp();
-        self.persistent.change(id, |state| {
-            let stamps = state.subscribed.iter().copied().chain(std::iter::repeat(now));
-            state.subscribed =
-                stamps.zip(are_kept).filter_map(|(since, is_kept)| is_kept.then_some(since)).collect();
-        });
     }
 
     /// Ends all sessions of a deleted entity, including persistent sessions.
@@ -467,74 +441,4 @@ struct Opening {
     displaced: Option<SessionId>,
     /// The connections that are taken over.
     taken_over: Vec<SessionId>,
-}
-
-/// The subscriptions of one session while a command changes them.
-struct Edit<'a> {
-    /// The subscriptions in order, with `None` for removed ones.
-    list: Vec<Option<(&'a str, SubscriptionOptions)>>,
-    positions: HashMap<&'a str, FilterPosition>,
-    bytes: usize,
-    /// Whether [`BACKEND_STORED_BYTES_MAX`] applies.
-    may_be_large: bool,
-    added: Vec<(SmolStr, SubscriptionOptions)>,
-    removed: Vec<(SmolStr, SubscriptionOptions)>,
-}
-
-/// The indices of a filter in the lists of an [`Edit`].
-#[derive(Clone, Copy)]
-struct FilterPosition {
-    in_list: usize,
-    /// Set if the current command added the filter.
-    in_added: Option<usize>,
-}
-
-impl<'a> Edit<'a> {
-    fn new(subscriptions: &'a Subscriptions, may_be_large: bool) -> Self {
-        let list: Vec<_> = subscriptions.iter().map(Some).collect();
-        let filters = list.iter().flatten().map(|(filter, _)| *filter).enumerate();
-        let positions: HashMap<_, _> =
-            filters.map(|(in_list, filter)| (filter, FilterPosition { in_list, in_added: None })).collect();
-        let bytes = positions.keys().map(|filter| filter.len()).sum();
-        Self { list, positions, bytes, may_be_large, added: Vec::new(), removed: Vec::new() }
-    }
-
-    fn remove(&mut self, filter: &str) {
-        let found = self.positions.remove(filter);
-        if let Some((filter, options)) = found.and_then(|found| self.list[found.in_list].take()) {
-            self.bytes -= filter.len();
-            self.removed.push((SmolStr::new(filter), options));
-        }
-    }
-
-    fn add(&mut self, filter: &'a SmolStr, options: SubscriptionOptions, max: usize) -> SubackCode {
-        let in_list = match self.positions.get(filter.as_str()).copied() {
-            Some(FilterPosition { in_list, in_added: Some(in_added) }) => {
-                self.list[in_list] = Some((filter, options));
-                self.added[in_added].1 = options;
-                return SubackCode::Granted(options.qos);
-            }
-            Some(FilterPosition { in_list, in_added: None }) => {
-                let before = self.list[in_list].replace((filter, options));
-                self.removed.extend(before.map(|(filter, options)| (SmolStr::new(filter), options)));
-                in_list
-            }
-            None => {
-                let (count, bytes) = (self.positions.len() + 1, self.bytes + filter.len());
-                let stored_bytes = bytes + count * SUBSCRIPTION_OVERHEAD_BYTES;
-                let has_room = count <= max
-                    && (bytes <= SUBSCRIPTION_BYTES_MAX
-                        || self.may_be_large && stored_bytes <= BACKEND_STORED_BYTES_MAX);
-                if !has_room || filter.contains('\0') {
-                    return SubackCode::Failure;
-                }
-                self.bytes += filter.len();
-                self.list.push(Some((filter, options)));
-                self.list.len() - 1
-            }
-        };
-        self.positions.insert(filter, FilterPosition { in_list, in_added: Some(self.added.len()) });
-        self.added.push((filter.clone(), options));
-        SubackCode::Granted(options.qos)
-    }
 }

@@ -10,19 +10,19 @@ use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_command::{CommandCarrier, CommandStatus, Handover, MailboxCommand};
 use crate::domain::id::DeviceId;
-use crate::domain::interest::Interest;
+use crate::domain::interest::possible_names;
 use crate::domain::names::Names as _;
 use crate::domain::principal::Principal;
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::session::Session;
-use crate::domain::subscription::{SubscriptionOptions, split_shared};
+use crate::domain::subscription::{Subscriptions, split_shared};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
 /// A device's connection and its subscriptions.
 struct Recipient {
     connection: Arc<Session>,
-    subscriptions: Vec<(Interest, SubscriptionOptions)>,
+    subscriptions: Subscriptions,
 }
 
 impl Catalog {
@@ -99,7 +99,7 @@ impl Catalog {
         let principal = Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
         let stays = |it: &&Arc<Session>| {
             it.is_view() == are_views
-                && self.subscriber_of(it.id).is_some_and(|it| it.subscriptions.iter().next().is_some())
+                && self.subscriber_of(it.id).is_some_and(|it| !it.subscriptions.is_empty())
                 && self.sessions.epoch(it.id.node) == Some(it.epoch)
                 && !self.is_ending(it)
                 && admitted(self, &principal, &it.credential).is_ok()
@@ -108,15 +108,8 @@ impl Catalog {
         let mut connections: Vec<_> =
             ids.into_iter().filter_map(|id| self.sessions.get(id)).filter(stays).collect();
         connections.sort_by_key(|connection| Reverse((connection.opened_at, connection.id)));
-        let interest = |(filter, options): (&str, SubscriptionOptions)| {
-            // Ignore `$share`, because a command goes to only one connection anyway. `TopicOptions` affect only
-            // permanent topics.
-            let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-            Some((resolve::in_effect(&principal, filter, self, TopicOptions::default())?, options))
-        };
         let recipient = |connection: &Arc<Session>| {
-            let subscriptions = self.subscriber_of(connection.id)?.subscriptions.iter();
-            let subscriptions = subscriptions.filter_map(interest).collect();
+            let subscriptions = self.subscriber_of(connection.id)?.subscriptions.clone();
             Some(Recipient { connection: Arc::clone(connection), subscriptions })
         };
         connections.into_iter().filter_map(recipient).collect()
@@ -131,7 +124,13 @@ impl Catalog {
     ) -> Option<Handover> {
         let topic = CanonicalTopic::parse(&command.topic(&device.id), &device.registry_id).ok()?;
         let aliases = self.aliases_of(&device.id);
-        let named = to.subscriptions.iter().filter_map(|(interest, options)| {
+        let candidates = to.subscriptions.shared_or_matching(&possible_names(&topic, &aliases));
+        let named = candidates.into_iter().filter_map(|(filter, options)| {
+            // Ignore `$share`, because a command goes to only one connection anyway. `TopicOptions` affect only
+            // permanent topics.
+            let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+            let interest =
+                resolve::in_effect(&to.connection.principal, filter, self, TopicOptions::default())?;
             Some((interest.delivered_names(&topic, &aliases).into_iter().next()?, options))
         });
         let named: Vec<_> = named.collect();

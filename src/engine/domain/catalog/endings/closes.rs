@@ -14,7 +14,6 @@ use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::connection_event::End;
 use crate::domain::session::{CloseCause, Session, SessionId};
-use crate::domain::subscription::split_shared;
 
 /// Closes are deferred from this command of an entry on. Entries get this long only if commands are piling up.
 const DEFERRED_FROM_OFFSET: Threshold<u32> = Threshold::new(128, 1);
@@ -54,7 +53,7 @@ impl Catalog {
             || self.spool.bytes > SPOOL_BYTES_MAX
             || self.endings.closes.contains_key(&session.principal.space());
         // A member of a shared subscription would keep its turns.
-        let is_member = |it: &Session| it.subscriptions.iter().any(|(it, _)| split_shared(it).is_some());
+        let is_member = |it: &Session| it.subscriptions.shared().next().is_some();
         self.has(Gate::PACED_DISCONNECTS)
             && is_crowded
             && !self.subscriber_of(session.id).is_some_and(|it| is_member(it))

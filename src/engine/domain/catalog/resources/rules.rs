@@ -19,7 +19,7 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rights::Rules;
 use crate::domain::rule::built_in_prefix;
-use crate::domain::rule_selection::{self, RuleSelection};
+use crate::domain::rule_selection::{self, SessionSelection};
 use crate::domain::session::{Session, SessionId};
 
 impl Catalog {
@@ -96,10 +96,16 @@ impl Catalog {
     }
 
     /// What the session of a device or application receives because of the topic rules. Empty for other sessions.
-    pub fn rule_selection(&self, session: &Session, options: TopicOptions) -> RuleSelection {
+    pub fn rule_selection(&self, session: &Session, options: TopicOptions) -> SessionSelection {
         let labels = self.subscriber_labels(session);
         let names = self.with_client(&labels, session.client_id_value());
-        rule_selection::select(&session.principal, session.grants(), &names, options)
+        let (principal, grants) = (&session.principal, session.grants());
+        match session.subscriptions.is_long() {
+            true => {
+                SessionSelection::ByFilter(rule_selection::select_each(principal, grants, &names, options))
+            }
+            false => SessionSelection::Merged(rule_selection::select(principal, grants, &names, options)),
+        }
     }
 
     /// Whether a subscriber with these labels and this client ID may read a canonical topic.

@@ -22,7 +22,7 @@ use crate::domain::principal::Principal;
 use crate::domain::queue::QueueAddress;
 use crate::domain::session::{CloseCause, Persistence, Session, SessionId};
 use crate::domain::stamp::Stamp;
-use crate::domain::subscription::SubscriptionOptions;
+use crate::domain::subscription::{SubscriptionOptions, SubscriptionStarts};
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of sessions, last wills and commands per tick, which bounds the time to apply a tick.
@@ -47,18 +47,19 @@ impl Catalog {
         self.persistent.of_client(principal, client_id)
     }
 
-    /// The subscriptions of a persistent session or of a shared subscription with queues, each with the stamp at which
-    /// it began.
-    pub fn subscribed_since(
-        &self,
-        session: SessionId,
-    ) -> impl Iterator<Item = (&str, SubscriptionOptions, Stamp)> {
-        let found = self.persistent.sessions.entry(session).map(|(it, state)| (it, &*state.subscribed));
-        let found = found.or_else(|| {
-            self.shared_subscription(session).map(|it| (&it.session, it.queued_since.as_slice()))
-        });
-        let pairs = found.into_iter().flat_map(|(it, stamps)| it.subscriptions.iter().zip(stamps));
-        pairs.map(|((filter, options), since)| (filter, options, *since))
+    /// The options of the subscriptions that match a topic name and began no later than `latest`, for a persistent
+    /// session or a shared subscription with queues.
+    pub fn subscribed_by(&self, id: SessionId, name: &str, latest: Stamp) -> Vec<SubscriptionOptions> {
+        if let Some((session, state)) = self.persistent.sessions.entry(id) {
+            return state.subscribed.matching(&session.subscriptions, name, latest);
+        }
+        let group =
+            self.shared_subscription(id).filter(|it| it.queued_since.is_some_and(|since| since <= latest));
+        group
+            .into_iter()
+            .flat_map(|it| it.session.subscriptions.matching(name))
+            .map(|(_, options)| options)
+            .collect()
     }
 
     /// When the next tick is needed: to expire a session, command or login, publish a last will, or start a timer.
@@ -185,7 +186,7 @@ impl Catalog {
     ) {
         let known = self.persistent.sessions.entry(id).cloned();
         let mut session = Session { id, epoch: 0, ..connection.clone() };
-        let mut subscribed = Box::default();
+        let mut subscribed = SubscriptionStarts::default();
         if let Some((before, state)) = &known {
             session.opened_at = before.opened_at;
             session.subscriptions = before.subscriptions.clone();

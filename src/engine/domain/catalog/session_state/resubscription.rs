@@ -1,8 +1,6 @@
 //! Recognizes a SUBSCRIBE that needs no log entry. Most firmware subscribes after every CONNECT, even if its session
 //! was resumed.
 
-use std::collections::HashMap;
-
 use crate::domain::catalog::command::ChangeSubscriptions;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::device_command::CommandStatus;
@@ -34,9 +32,9 @@ impl Catalog {
         if has_waiting_command || added.len() > session.subscriptions.len() {
             return false;
         }
-        let known: HashMap<&str, _> = session.subscriptions.iter().collect();
-        added.iter().all(|(filter, options)| {
-            split_shared(filter).is_none() && known.get(filter.as_str()) == Some(options)
-        })
+        let known = session.subscriptions.lookup();
+        added
+            .iter()
+            .all(|(filter, options)| split_shared(filter).is_none() && known(filter) == Some(*options))
     }
 }

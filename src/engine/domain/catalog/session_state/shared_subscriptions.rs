@@ -189,15 +189,15 @@ impl Catalog {
         if !self.groups.by_id.is_empty() {
             member
                 .subscriptions
-                .iter()
-                .for_each(|(filter, _)| self.leave_shared_subscription(member, filter, events));
+                .shared()
+                .for_each(|filter| self.leave_shared_subscription(member, filter, events));
         }
     }
 
     /// Emits the events for a persistent session whose client connected or disconnected.
     pub(super) fn attachment_changed(&self, session: Arc<Session>, events: &mut Vec<Event>) {
-        let shared = session.subscriptions.iter().filter(|(filter, _)| split_shared(filter).is_some());
-        let groups = shared.filter_map(|(filter, _)| self.groups.find(&session.principal, filter));
+        let groups =
+            session.subscriptions.shared().filter_map(|filter| self.groups.find(&session.principal, filter));
         groups.for_each(|group| note_change(group, events));
         events.push(Event::AttachmentChanged { session });
     }

@@ -112,7 +112,10 @@ fn only_a_queued_subscription_that_wants_stored_messages_is_spooled() {
         fixture.subscribe(&[("b", QoS::AtMostOnce, true), ("d", QoS::ExactlyOnce, true)]).unwrap().unwrap();
     let item = SpoolItem::Subscribed { session, filters: vec!["d".into()], position: fixture.step.into() };
     assert_eq!(fixture.spooled().last(), Some(&(stamp, item)));
-    assert!(fixture.catalog.subscribed_since(session).all(|(.., since)| since < stamp));
+    let list = &fixture.catalog.session(session).unwrap().subscriptions;
+    assert!(
+        fixture.catalog.persistence(session).unwrap().subscribed.iter(list).all(|(_, since)| since < stamp)
+    );
 }
 
 #[test]

@@ -122,7 +122,14 @@ fn a_subscription_keeps_its_stamp_until_it_is_removed() {
     let mut change = |added: &[&str], removed: &[&str]| {
         let added: Vec<_> = added.iter().map(|filter| (*filter, QoS::AtLeastOnce)).collect();
         fixture.change(id(1, 1), &added, removed, 9).unwrap();
-        let since = fixture.catalog.subscribed_since(session).map(|(it, _, since)| (it.to_owned(), since));
+        let list = &fixture.catalog.session(session).unwrap().subscriptions;
+        let since = fixture
+            .catalog
+            .persistence(session)
+            .unwrap()
+            .subscribed
+            .iter(list)
+            .map(|(it, since)| (it.to_owned(), since));
         (since.collect::<Vec<_>>(), fixture.catalog.stamp())
     };
     let (_, first) = change(&["a", "b"], &[]);
