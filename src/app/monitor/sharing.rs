@@ -109,6 +109,7 @@ impl SharingMonitor {
             *self.memory.lock() = memory;
             self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
             budget.renew(memory, self.environment.catalog.bytes_held_by_snapshot());
+            self.environment.dispatcher.fit_routes_into(memory);
             for shard in self.environment.shards.iter() {
                 shard.control(Control::Memory(memory, Arc::clone(&budget)));
             }

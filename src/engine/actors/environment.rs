@@ -15,6 +15,7 @@ use crate::actors::mailbox_pacing::MailboxPacing;
 use crate::actors::observer::Observer;
 use crate::actors::queues::NodeDirectory;
 use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::routing::link_routes::LinkCaches;
 use crate::actors::session::authenticator::{Authenticator, LoginRefusal};
 use crate::actors::session::event_log::EventLog;
 use crate::actors::session::gate::ConnectGate;
@@ -184,6 +185,7 @@ impl Environment {
             forwarding: Arc::clone(&forwarding),
             barrier: barrier.clone(),
             messages_not_stored: AtomicU64::new(0),
+            link_caches: LinkCaches::default(),
         });
         let space_services = Arc::new(SpaceServices {
             catalog: catalog.clone(),

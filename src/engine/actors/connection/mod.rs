@@ -400,7 +400,7 @@ impl ConnectionActor {
         };
         let version = self.link.version.get();
         let is_publish = frame.header.packet_type == PacketType::Publish;
-        let last_route = if is_publish { session.last_route.clone() } else { None };
+        let last_route = if is_publish { session.last_route.get() } else { None };
         let known_topic = last_route.as_ref().map_or("", |route| route.published_as());
         match decode_next_packet(frame, version, known_topic) {
             Ok(ClientPacket::Publish(packet)) => {

@@ -202,7 +202,7 @@ impl LiveSession {
         version: Version,
         limits: FrameLimits,
     ) -> Option<usize> {
-        let (route, settings) = (self.last_route.as_deref()?, &environment.settings);
+        let (route, settings) = (self.last_route.get()?, &environment.settings);
         let targets = route.verbatim_targets(version)?;
         if route.epochs != self.space.epochs() || self.rate(settings).is_some() || !self.logged.is_empty() {
             return None;
@@ -224,16 +224,16 @@ impl LiveSession {
     fn route(
         &mut self,
         environment: &Environment,
-        shard: &ShardState,
+        shard: &mut ShardState,
         topic: &str,
     ) -> Result<Rc<Route>, PublishRefusal> {
-        if let Some(route) = self.last_route.as_ref().filter(|route| route.is_current(topic, &self.space)) {
-            return Ok(Rc::clone(route));
+        if let Some(route) = self.last_route.get().filter(|route| route.is_current(topic, &self.space)) {
+            return Ok(route);
         }
         let (principal, labels) = (&self.identity.principal, self.identity.credential.labels());
         let client = (labels, self.client.client_id.as_str());
-        let route = lookup::find(&environment.catalog, shard, &self.space, principal, client, topic)?;
-        self.last_route = Some(Rc::clone(&route));
+        let (route, last) = lookup::find(&environment.catalog, shard, &self.space, principal, client, topic)?;
+        self.last_route = last;
         Ok(route)
     }
 

@@ -11,7 +11,7 @@ use super::order::RetainedOrder;
 use super::retained::CatchUp;
 use super::topic_aliases::TopicAliases;
 use crate::actors::environment::ConnectionSettings;
-use crate::actors::message::route::Route;
+use crate::actors::message::publisher_route::LastRoute;
 use crate::actors::session::authenticator::ClientIdentity;
 use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::ShardState;
@@ -61,8 +61,7 @@ pub struct LiveSession {
     pub is_bridge: bool,
     /// As in the catalog's session.
     pub device_type: DeviceType,
-    /// The route of the last publish: most clients publish to one topic.
-    pub(super) last_route: Option<Rc<Route>>,
+    pub(super) last_route: LastRoute,
     /// The client's retained messages that are in flight through the Raft log.
     pub(super) logged: RetainedOrder,
     /// The stored messages that new subscriptions must get before live messages.
@@ -103,7 +102,7 @@ impl LiveSession {
             withheld_stored_for: None,
             is_bridge: false,
             device_type: DeviceType::default(),
-            last_route: None,
+            last_route: LastRoute::default(),
             logged: RetainedOrder::default(),
             catch_up: None,
             incoming: UnreleasedIdentifiers::default(),

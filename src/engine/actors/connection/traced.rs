@@ -177,7 +177,7 @@ impl ConnectionActor {
             traced.outcome = Some(TracedOutcome::Rejected("the publish rate limit is exceeded".to_owned()));
         } else if after.received == before.received {
             traced.outcome = Some(TracedOutcome::Duplicate);
-        } else if let Some(route) = &session.last_route {
+        } else if let Some(route) = &session.last_route.get() {
             // The packet may have had only a topic alias.
             traced.topic = truncated(route.published_as());
             let loss = if notes.misses_outputs {

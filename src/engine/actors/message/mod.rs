@@ -1,9 +1,12 @@
 //! An outgoing message, before it is encoded into packets.
 //!
 //! A [`route`] lists the message's destinations, and [`author`] names its publisher for live views.
+//! A [`route_cache`] keeps routes, such as the [`publisher_route`] of each local publisher.
 
 pub mod author;
+pub mod publisher_route;
 pub mod route;
+pub mod route_cache;
 
 use std::sync::Arc;
 

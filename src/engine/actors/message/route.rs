@@ -147,6 +147,15 @@ pub(crate) struct NameTargets {
 }
 
 impl NameTargets {
+    /// An estimate of the memory that these lists hold.
+    pub fn bytes(&self) -> usize {
+        /// The vectors and headers around one list of subscribers.
+        const LIST_OVERHEAD_BYTES: usize = 160;
+        let lists = self.shards.iter().flat_map(|shard| &shard.by_qos);
+        let list_bytes: usize = lists.map(|(_, slots)| LIST_OVERHEAD_BYTES + size_of_val(&**slots)).sum();
+        size_of::<Self>() + self.name.len() + self.options.identifiers.len() + list_bytes
+    }
+
     /// Whether these subscribers receive messages from `publisher`.
     #[inline]
     pub fn receives_from(&self, publisher: Option<&OutboxSlot>) -> bool {
@@ -270,6 +279,22 @@ impl Route {
         let is_verbatim = group.takes_received(version.has_properties()) && !group.options.no_local;
         let is_verbatim = is_verbatim && self.queued.as_ref().is_none_or(|queued| !queued.has_outputs());
         (is_verbatim && self.is_local() && !self.is_logged).then_some(&group.shards)
+    }
+
+    /// An estimate of the memory that the route holds.
+    pub fn bytes(&self) -> usize {
+        let queued_bytes = self.queued.as_ref().map_or(0, |queued| {
+            queued.direct.bytes()
+                + queued.topic.len()
+                + queued.copies.iter().map(QueueCopy::bytes).sum::<usize>()
+        });
+        size_of::<Self>()
+            + self.published_as.len()
+            + self.topic.as_str().len()
+            + self.names.iter().map(NameTargets::bytes).sum::<usize>()
+            + size_of_val(&*self.remotes)
+            + size_of_val(&*self.groups)
+            + queued_bytes
     }
 
     /// Sends no authors to other nodes, some of which may run an older release.

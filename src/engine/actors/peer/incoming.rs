@@ -2,13 +2,14 @@
 //!
 //! Only local sessions get the messages. The publisher's node forwards them to all other nodes itself.
 
-use std::collections::HashMap;
-
-use rookery_thresholds::Threshold;
+use std::sync::Arc;
 
 use crate::actors::forward::wire::{AssignedFrame, ChunkError, ChunkFrame, ChunkReader};
-use crate::actors::message::route::Route;
+use crate::actors::message::route::NameTargets;
+use crate::actors::message::route_cache::{Cacheable as _, RouteCache};
 use crate::actors::message::{OutgoingMessage, author};
+use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::routing::link_routes::{LinkCache, LocalRoute};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::space::Space;
@@ -21,15 +22,11 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
 use crate::store::CatalogHandle;
 
-/// The size of a link's route cache. A full cache is cleared.
-const CACHED_ROUTES_MAX: Threshold = Threshold::new(16_384, 4);
-
 /// Routes the chunks of one link, and caches the routes between chunks.
 #[derive(Default)]
 pub struct ChunkRouter {
-    routes: Vec<Route>,
-    /// By space and topic: the index in `routes`.
-    positions: HashMap<SpaceId, HashMap<Box<str>, usize>>,
+    /// Set by the first chunk.
+    cache: Option<Arc<LinkCache>>,
     scratch: Vec<u8>,
     /// The bytes and deliveries in each shard's last batch, used as the initial capacity of the next batch.
     sizes: Vec<(usize, usize)>,
@@ -49,36 +46,32 @@ impl ChunkRouter {
     ///
     /// # Errors
     /// [`ChunkError`]; nothing of the chunk is delivered then.
-    pub fn unpack(
-        &mut self,
-        chunk: &[u8],
-        shards: usize,
-        spaces: &Spaces,
-        catalog: &CatalogHandle,
-    ) -> Result<Unpacked, ChunkError> {
-        if self.routes.len() >= CACHED_ROUTES_MAX.get() {
-            self.routes.clear();
-            self.positions.clear();
-        }
-        self.sizes.resize(shards, (0, 0));
+    pub fn unpack(&mut self, chunk: &[u8], dispatcher: &Dispatcher) -> Result<Unpacked, ChunkError> {
+        let Dispatcher { shards, spaces, catalog, link_caches, .. } = dispatcher;
+        let cache = Arc::clone(self.cache.get_or_insert_with(|| link_caches.add()));
+        let mut cache = cache.lock();
+        self.sizes.resize(shards.len(), (0, 0));
         let batches = self.sizes.iter().map(|&(bytes, deliveries)| ShardBatch {
             arena: Vec::with_capacity(bytes),
             deliveries: Vec::with_capacity(deliveries),
             ..ShardBatch::default()
         });
         let mut unpacked = Unpacked { batches: batches.collect(), messages: 0 };
-        // For each topic of the chunk: the index of its route.
-        let mut topics: Vec<Option<usize>> = Vec::new();
+        // The route of each topic of the chunk.
+        let mut topics: Vec<Option<Arc<LocalRoute>>> = Vec::new();
         let (mut space, mut is_repeated) = (None, false);
         for frame in ChunkReader::new(chunk)? {
             match frame? {
                 ChunkFrame::Space(id) => space = spaces.find(&id),
                 ChunkFrame::Topic(topic) => {
-                    topics.push(space.as_deref().and_then(|space| self.position(space, topic, catalog)));
+                    topics.push(space.as_ref().and_then(|space| route_of(&mut cache, space, topic, catalog)));
                 }
                 ChunkFrame::LastAttached(index) => {
-                    if let (Some(space), Some(Some(position))) = (&space, topics.last_mut()) {
-                        *position = self.as_of(*position, index, space, catalog);
+                    // Omit the persistent sessions that have connected since the publisher's node computed its route.
+                    if let (Some(space), Some(Some(route))) = (&space, topics.last_mut())
+                        && route.last_attached > index
+                    {
+                        *route = Arc::new(lookup::matching_as_of(space, &route.topic, index, catalog).into());
                     }
                 }
                 ChunkFrame::Tag(tag) => is_repeated = !spaces.seen.insert(&tag, catalog),
@@ -86,10 +79,10 @@ impl ChunkRouter {
                 ChunkFrame::Assigned(frame) => self.assign_to_member(&frame, spaces, &mut unpacked),
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
-                    if let Some(position) = topics.get(usize::from(topic)).copied().flatten() {
-                        let (route, batches) = (&self.routes[position], &mut unpacked.batches);
+                    if let Some(Some(route)) = topics.get(usize::from(topic)) {
+                        let batches = &mut unpacked.batches;
                         if let TopicClass::Monitoring { device } = route.topic.class() {
-                            note_activity(spaces, route.space(), device, payload);
+                            note_activity(spaces, &route.space, device, payload);
                         }
                         let message = OutgoingMessage::new(payload, properties, qos);
                         if properties.are_sendable() {
@@ -118,43 +111,24 @@ impl ChunkRouter {
             unpacked.batches[shard].push_assigned(assigned, member, &mut self.scratch);
         });
     }
+}
 
-    /// The index of a route like the one at `position`, but without persistent sessions that connected after
-    /// `last_attached`. The two differ only if a session has just connected.
-    #[inline(never)]
-    fn as_of(
-        &mut self,
-        position: usize,
-        last_attached: u64,
-        space: &Space,
-        catalog: &CatalogHandle,
-    ) -> usize {
-        let route = &self.routes[position];
-        if route.last_attached <= last_attached {
-            return position;
-        }
-        let earlier = lookup::matching_as_of(space, &route.topic, last_attached, catalog);
-        self.routes.push(earlier);
-        self.routes.len() - 1
+/// The current route of a topic, from the cache or computed.
+fn route_of(
+    cache: &mut RouteCache<Arc<LocalRoute>>,
+    space: &Arc<Space>,
+    topic: &str,
+    catalog: &CatalogHandle,
+) -> Option<Arc<LocalRoute>> {
+    let key = cache.key((space.id.as_str(), topic));
+    if let Some(route) = cache.get(key)
+        && (&route.space, route.topic.as_str(), route.epochs()) == (&space.id, topic, space.epochs())
+    {
+        return Some(Arc::clone(route));
     }
-
-    /// The index of a topic's current route.
-    fn position(&mut self, space: &Space, topic: &str, catalog: &CatalogHandle) -> Option<usize> {
-        let known = self.positions.get(&space.id).and_then(|positions| positions.get(topic)).copied();
-        if let Some(position) = known.filter(|position| self.routes[*position].is_current(topic, space)) {
-            return Some(position);
-        }
-        let canonical = canonical(&space.id, topic)?;
-        let route = lookup::matching(space, canonical, topic, catalog);
-        if let Some(position) = known {
-            self.routes[position] = route;
-            return Some(position);
-        }
-        let position = self.routes.len();
-        self.routes.push(route);
-        self.positions.entry(space.id.clone()).or_default().insert(topic.into(), position);
-        Some(position)
-    }
+    let route = Arc::new(lookup::matching(space, canonical(&space.id, topic)?, topic, catalog).into());
+    cache.insert(key, Arc::clone(&route), space);
+    Some(route)
 }
 
 /// Applications are not on the route of a monitoring message. The space's actor sends them their own payload.
@@ -172,7 +146,7 @@ fn note_activity(spaces: &Spaces, space: &SpaceId, device: &DeviceId, payload: &
 #[cold]
 #[inline(never)]
 fn collect_sendable(
-    route: &Route,
+    names: &[NameTargets],
     message: &OutgoingMessage<'_>,
     batches: &mut [ShardBatch],
     scratch: &mut Vec<u8>,
@@ -180,7 +154,7 @@ fn collect_sendable(
     let (author, sendable) = (author::decode(message.properties), message.properties.without_unsendable());
     let properties = sendable.as_deref().map_or(message.properties, Properties::from_checked);
     let message = OutgoingMessage { properties, author: author.as_ref(), ..message.clone() };
-    fan_out::collect(route, &message, batches, scratch);
+    fan_out::collect(names, &message, batches, scratch);
 }
 
 /// The topic, if it belongs to the space, as it always does when a correct node sends it.

@@ -131,8 +131,7 @@ impl LinkReceiver {
     /// and stall the link.
     fn unpack(&mut self, from: LinkSource, chunk: &[u8], dispatcher: &Dispatcher) -> Option<Unpacked> {
         let counters = &dispatcher.forwarding.counters;
-        let (shards, spaces) = (dispatcher.shards.len(), &dispatcher.spaces);
-        match self.incoming.unpack(chunk, shards, spaces, &dispatcher.catalog) {
+        match self.incoming.unpack(chunk, dispatcher) {
             Ok(unpacked) => {
                 counters.messages_from_nodes.fetch_add(unpacked.messages, Ordering::Relaxed);
                 Some(unpacked)

@@ -9,15 +9,18 @@ use bytes::Bytes;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::{Forwarding, Ticket};
 use crate::actors::message::route::{Route, SharedSubscriptionTarget};
+use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
+use crate::actors::routing::link_routes::LinkCaches;
 use crate::actors::routing::{fan_out, lookup};
-use crate::actors::shard::Shards;
+use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::SetPermanent;
+use crate::domain::memory::MemoryUse;
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
 use crate::domain::queue::once::PublishTag;
@@ -65,6 +68,7 @@ pub struct Dispatcher {
     pub barrier: Barrier,
     /// Messages that could not be stored; rare, and counted on any thread.
     pub messages_not_stored: AtomicU64,
+    pub link_caches: LinkCaches,
 }
 
 impl Dispatcher {
@@ -95,6 +99,14 @@ impl Dispatcher {
     /// The route of a canonical topic.
     pub fn route(&self, space: &Space, topic: &CanonicalTopic) -> Route {
         lookup::matching(space, topic.clone(), topic.as_str(), &self.catalog)
+    }
+
+    /// Divides the memory for routes between the caches of all shards and links. Called with each measurement.
+    pub fn fit_routes_into(&self, memory: MemoryUse) {
+        let links = self.link_caches.all();
+        let limits = RouteLimits::new(memory, self.shards.len() + links.len());
+        self.shards.iter().for_each(|shard| shard.control(Control::RouteLimits(limits)));
+        links.iter().for_each(|cache| cache.lock().maintain(limits, clock::uptime_s()));
     }
 
     /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is

@@ -235,14 +235,14 @@ fn deliver_acknowledged(
     }
 }
 
-/// Adds a message for the route's local subscribers to `batches`, which is indexed by shard number.
-pub fn collect(
-    route: &Route,
+/// Adds a message for a route's local subscribers to `batches`, which is indexed by shard number.
+pub(crate) fn collect(
+    names: &[NameTargets],
     message: &OutgoingMessage<'_>,
     batches: &mut [ShardBatch],
     scratch: &mut Vec<u8>,
 ) {
-    for group in &route.names {
+    for group in names {
         if !group.receives_from(message.publisher.as_ref()) {
             continue;
         }
@@ -277,7 +277,7 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
         return;
     }
     let mut batches: Vec<ShardBatch> = shards.iter().map(|_| ShardBatch::default()).collect();
-    collect(route, message, &mut batches, &mut Vec::new());
+    collect(&route.names, message, &mut batches, &mut Vec::new());
     for (shard, batch) in shards.iter().zip(batches) {
         if !batch.is_empty() {
             shard.push(batch);

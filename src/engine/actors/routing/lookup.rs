@@ -3,9 +3,7 @@
 //! A route is computed from the catalog (names) and the space's index (subscriptions) and kept per thread while the
 //! space's epochs are unchanged. On a hit a publish costs one comparison and two atomic loads; nothing is locked.
 
-use std::cell::RefCell;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +12,7 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::message::publisher_route::{LastRoute, PublisherRoute};
 use crate::actors::message::route::{
     NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets, SharedSubscriptionTarget,
 };
@@ -36,23 +35,8 @@ use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
 use crate::store::Feature;
 
-/// The size of a thread's route cache. A full cache is cleared.
-const CACHED_ROUTES_MAX: Threshold = Threshold::new(16_384, 4);
-
 /// A route with more subscribers of one name is computed from a view of the catalog, so that log entries need not wait.
 const LOCKED_SUBSCRIBERS_MAX: Threshold = Threshold::new(512, 2);
-
-thread_local! {
-    static CACHE: RefCell<HashMap<RouteKey, Rc<Route>>> = RefCell::new(HashMap::new());
-}
-
-/// The cache key. It needs no space, which the publisher implies. Entries of a deleted space fail the epoch check.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct RouteKey {
-    publisher: Principal,
-    labels: LabelSource,
-    topic: Box<str>,
-}
 
 /// The route of a publish of `principal` to `topic`, from the cache or computed.
 ///
@@ -60,36 +44,38 @@ struct RouteKey {
 /// [`PublishRefusal`] if the topic resolves to nothing or the principal may not publish there.
 pub fn find(
     catalog: &CatalogHandle,
-    shard: &ShardState,
-    space: &Space,
+    shard: &mut ShardState,
+    space: &Arc<Space>,
     principal: &Principal,
     (labels, client_id): (&LabelSource, &str),
     topic: &str,
-) -> Result<Rc<Route>, PublishRefusal> {
-    let key = RouteKey { publisher: principal.clone(), labels: labels.clone(), topic: topic.into() };
-    CACHE.with_borrow_mut(|cache| {
-        // Hash the key only once, even on a miss: hashing costs as much as finding a subscriber.
-        let cached = cache.entry(key);
-        if let Entry::Occupied(cached) = &cached
-            && cached.get().is_current(topic, space)
-            && cached.get().client_id.as_ref().is_none_or(|needed| **needed == client_id)
-        {
-            return Ok(Rc::clone(cached.get()));
+) -> Result<(Rc<Route>, LastRoute), PublishRefusal> {
+    // The publisher implies the space. Routes of a deleted space fail the epoch check.
+    let key = shard.routes.key((principal.id(), labels, topic));
+    if let Some(cached) = shard.routes.get(key)
+        && cached.route.is_current(topic, space)
+        && (&cached.publisher, &cached.labels) == (principal, labels)
+        && cached.route.client_id.as_ref().is_none_or(|needed| **needed == client_id)
+    {
+        return Ok((Rc::clone(&cached.route), LastRoute::new(cached)));
+    }
+    shard.handle().counters.route_misses.add(1);
+    let route = match compute(catalog, space, principal, labels, topic) {
+        Ok(route) => Rc::new(route),
+        Err(PublishRefusal::Forbidden) => {
+            compute_for_client(catalog, space, principal, (labels, client_id), topic)?
         }
-        shard.handle().counters.route_misses.add(1);
-        let route = match compute(catalog, space, principal, labels, topic) {
-            Ok(route) => Rc::new(route),
-            Err(PublishRefusal::Forbidden) => {
-                compute_for_client(catalog, space, principal, (labels, client_id), topic)?
-            }
-            Err(refusal) => return Err(refusal),
-        };
-        cached.insert_entry(Rc::clone(&route));
-        if cache.len() > CACHED_ROUTES_MAX.get() {
-            cache.clear();
-        }
-        Ok(route)
-    })
+        Err(refusal) => return Err(refusal),
+    };
+    let cached = PublisherRoute {
+        publisher: principal.clone(),
+        labels: labels.clone(),
+        route: Rc::clone(&route),
+        bytes: route.bytes(),
+    };
+    let last = LastRoute::new(&cached);
+    shard.routes.insert(key, cached, space);
+    Ok((route, last))
 }
 
 /// The route of a publish that is forbidden without a client ID. Only such a route records the ID, so that clients

@@ -1,6 +1,8 @@
 //! Routes messages to their subscribers. [`lookup`] finds the route, and [`fan_out`] delivers along it. The
 //! [`dispatcher`] handles messages that must be stored first or do not come from a connection.
+//! [`link_routes`] has the routes of messages from other nodes.
 
 pub mod dispatcher;
 pub mod fan_out;
+pub mod link_routes;
 pub mod lookup;

@@ -187,6 +187,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.fit_into_memory(memory);
             shard.spend_read_budget(memory, budget);
         }
+        Control::RouteLimits(limits) => shard.routes.maintain(limits, crate::clock::uptime_s()),
         Control::Backlogs(count, reply) => {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.largest_backlogs(count));

@@ -22,6 +22,7 @@ use crate::actors::client_trace::event::TracedClient;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
+use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::domain::catalog::{Catalog, WillFate};
 use crate::domain::device_command::Handover;
@@ -230,6 +231,8 @@ pub enum Control {
     Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
     /// The node has measured its memory, and renewed its read budget.
     Memory(MemoryUse, Arc<ReadBudget>),
+    /// The current limits of the shard's route cache.
+    RouteLimits(RouteLimits),
     /// A shard that could not take a batch has caught up: try again.
     Uncongested,
     /// Work is left for another turn.

@@ -17,6 +17,8 @@ use super::wheel::Wheel;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
 use crate::actors::forward::outgoing::Outgoing;
+use crate::actors::message::publisher_route::PublisherRoute;
+use crate::actors::message::route_cache::RouteCache;
 use crate::clock;
 use crate::domain::device_command::Handover;
 use crate::domain::timestamp::Timestamp;
@@ -97,6 +99,8 @@ pub struct ShardState {
     pub(super) pubacks: Vec<u8>,
     /// A reusable buffer for encoding packets. Callers take it and put it back.
     pub scratch: Vec<u8>,
+    /// The routes of this shard's publishers.
+    pub routes: RouteCache<PublisherRoute>,
     /// The cached time, until the next [`Self::start_chunk`].
     time: Option<Timestamp>,
     wake: Option<std::task::Waker>,
@@ -139,6 +143,7 @@ impl ShardState {
             settled: Vec::new(),
             pubacks: Vec::new(),
             scratch: Vec::new(),
+            routes: RouteCache::default(),
             time: None,
             wake: None,
             woken: false,

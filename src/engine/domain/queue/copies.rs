@@ -194,6 +194,14 @@ pub fn appends<'a>(
 }
 
 impl QueueCopy {
+    /// An estimate of the memory that the copy holds.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.queues.capacity() * size_of::<QueueId>()
+            + self.form.name.len()
+            + self.form.identifiers.len()
+    }
+
     fn partition(&self, home: u16) -> u16 {
         if self.partition == EVERY_PARTITION { home } else { self.partition }
     }

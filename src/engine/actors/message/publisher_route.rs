@@ -1,0 +1,54 @@
+//! The routes that are kept for a shard's own publishers: in the shard's cache, and by each connection.
+
+use std::rc::{Rc, Weak};
+
+use rookery_thresholds::Threshold;
+
+use super::route::Route;
+use super::route_cache::Cacheable;
+use crate::actors::space::SpaceEpochs;
+use crate::domain::label_source::LabelSource;
+use crate::domain::principal::Principal;
+
+/// A connection keeps a route up to this size even after the cache has dropped it.
+const PINNED_BYTES_MAX: Threshold = Threshold::new(8192, 512);
+
+/// A route with the publisher whose permissions were checked for it.
+pub struct PublisherRoute {
+    pub publisher: Principal,
+    pub labels: LabelSource,
+    pub route: Rc<Route>,
+    /// The result of [`Route::bytes`].
+    pub bytes: usize,
+}
+
+impl Cacheable for PublisherRoute {
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn epochs(&self) -> SpaceEpochs {
+        self.route.epochs
+    }
+}
+
+/// The route of a connection's last publish. Most clients publish to one topic, and a fleet has more topics than the
+/// cache holds. A large route lasts only while it is cached, or memory would grow with publishers times subscribers.
+#[derive(Default)]
+pub struct LastRoute {
+    route: Weak<Route>,
+    _pinned: Option<Rc<Route>>,
+}
+
+impl LastRoute {
+    #[inline]
+    pub fn new(cached: &PublisherRoute) -> Self {
+        let is_small = cached.bytes <= PINNED_BYTES_MAX.get();
+        Self { route: Rc::downgrade(&cached.route), _pinned: is_small.then(|| Rc::clone(&cached.route)) }
+    }
+
+    #[inline]
+    pub fn get(&self) -> Option<Rc<Route>> {
+        self.route.upgrade()
+    }
+}
