@@ -24,6 +24,7 @@ use crate::actors::session::quota_disconnects::QuotaDisconnects;
 use crate::actors::shard::Shards;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
+use crate::actors::store_pacing::StorePacing;
 use crate::domain::catalog::BackfillSettings;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
@@ -152,6 +153,8 @@ pub struct Environment {
     pub quota_disconnects: Arc<QuotaDisconnects>,
     /// Backpressure for publishers of commands.
     pub mailbox_pacing: Arc<MailboxPacing>,
+    /// Backpressure for publishers of stored messages.
+    pub store_pacing: Arc<StorePacing>,
     /// The latency from SUBSCRIBE to SUBACK.
     pub subscribe_times: Histogram,
     /// Writes the connection log.
@@ -212,6 +215,7 @@ impl Environment {
             session_leases,
             quota_disconnects: Arc::default(),
             mailbox_pacing: Arc::default(),
+            store_pacing: Arc::default(),
             subscribe_times: Histogram::default(),
             event_log,
             client_traces: ClientTraces::default(),

@@ -10,7 +10,8 @@
 //! partitions access to the catalog. [`environment`] assembles all components.
 //!
 //! [`publisher`] publishes on behalf of the API. [`refusal`] and [`close`] define why messages are rejected and
-//! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device.
+//! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device, and
+//! [`store_pacing`] slows publishers of stored messages down to that of the log.
 //! [`client_trace`] records the packets of selected clients.
 //!
 //! Invariants:
@@ -34,6 +35,7 @@ pub mod client_trace;
 pub mod forward;
 pub mod mailbox_pacing;
 pub mod shard;
+pub mod store_pacing;
 
 pub mod routing;
 

@@ -134,7 +134,10 @@ impl StreamHandler<ReadEvent> for ConnectionActor {
             ReadEvent::Bytes { length, received } => {
                 with_read_bytes(length, |bytes| self.received(bytes, received, context));
             }
-            ReadEvent::Resumed => self.handle_tail(context),
+            ReadEvent::Resumed => {
+                self.handle_tail(context);
+                self.return_unused_turn();
+            }
             ReadEvent::Backlog => self.send_backlog(),
             ReadEvent::Close(reason) => self.close(&reason, context),
         }
@@ -186,6 +189,16 @@ impl ConnectionActor {
             self.keep(&tail[consumed..]);
         }
         self.close_if_requested(context);
+    }
+
+    /// The message that waited for the store window may since have been rejected, or may now wait for something else.
+    fn return_unused_turn(&mut self) {
+        if let Phase::Live(session) = &mut self.phase
+            && let Some(paced) = &mut session.paced
+            && !self.link.is_paused_for(PauseReason::StoreWindow)
+        {
+            paced.return_turn();
+        }
     }
 
     fn keep(&self, rest: &[u8]) {

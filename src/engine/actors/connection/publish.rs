@@ -22,6 +22,7 @@ use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
+use crate::actors::store_pacing::{StoreRequest, StoreReservation};
 use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::Will;
@@ -134,33 +135,27 @@ impl LiveSession {
                 None => is_stored = false,
             }
         }
-        if !is_stored {
-            if !self.logged.lets_pass(shard, route.topic.as_str()) {
-                return Flow::Later(PauseReason::RetainedInFlight);
-            }
-            if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
-                return self.publish_queued(environment, shard, slot, queued, (packet, tag));
-            }
-            if !route.is_local()
-                && let Some(node_id) = shard.congested_node(&route, packet.qos)
-            {
-                shard.wait_for_node(slot, node_id);
-                return Flow::Later(PauseReason::NodeLink);
-            }
-            self.logged.note_passed();
-        } else if self.withhold_stored(environment, shard, slot, &route, packet) {
-            return Flow::Continue;
-        } else if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
-            return Flow::Later(PauseReason::EarlierMessages);
+        if is_stored {
+            return self.publish_stored(environment, shard, slot, &route, (packet, tag));
         }
+        if !self.logged.lets_pass(shard, route.topic.as_str()) {
+            return Flow::Later(PauseReason::RetainedInFlight);
+        }
+        if let Some(queued) = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce) {
+            return self.publish_queued(environment, shard, slot, queued, (packet, tag));
+        }
+        if !route.is_local()
+            && let Some(node_id) = shard.congested_node(&route, packet.qos)
+        {
+            shard.wait_for_node(slot, node_id);
+            return Flow::Later(PauseReason::NodeLink);
+        }
+        self.logged.note_passed();
         if !self.is_within_rate(settings) {
             return self.over_rate(environment, shard, slot, packet.qos);
         }
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
-        if is_stored {
-            return self.store(environment, shard, slot, &route, (packet, tag));
-        }
         if let Some(queued) = route.queued.as_deref()
             && self.queue_for_outputs(environment, shard, queued, packet)
             && route.is_empty()
@@ -237,6 +232,45 @@ impl LiveSession {
         Ok(route)
     }
 
+    /// Stores a message, unless it must wait for its subscribers' queues, for earlier messages or for the log.
+    #[inline(never)]
+    fn publish_stored(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        (packet, tag): (&PublishRef<'_>, Option<&PublishTag>),
+    ) -> Flow {
+        if self.withhold_stored(environment, shard, slot, route, packet) {
+            return Flow::Continue;
+        }
+        if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
+            return Flow::Later(PauseReason::EarlierMessages);
+        }
+        let request = StoreRequest {
+            space: &self.space.id,
+            bytes: packet.topic.len() + packet.properties.len() + packet.payload.len(),
+            may_wait: !self.logged.is_forgotten(),
+            is_memory_low: environment.catalog.memory().is_low(),
+        };
+        let reservation =
+            environment.store_pacing.reserve(self.paced.get_or_insert_default(), request, || {
+                let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
+                Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::StoreWindow)))
+            });
+        let Some(reservation) = reservation else {
+            shard.handle().counters.stored_publishes_paused.add(1);
+            return Flow::Later(PauseReason::StoreWindow);
+        };
+        if !self.is_within_rate(&environment.settings) {
+            return self.over_rate(environment, shard, slot, packet.qos);
+        }
+        shard.handle().counters.messages_received.add(1);
+        self.note(shard, Activity::Publish);
+        self.store(environment, shard, slot, route, (packet, tag), reservation)
+    }
+
     /// Proposes a stored message to the Raft log. The message is delivered when its entry is applied (U-T22).
     fn store(
         &mut self,
@@ -245,6 +279,7 @@ impl LiveSession {
         slot: OutboxSlot,
         route: &Route,
         (packet, tag): (&PublishRef<'_>, Option<&PublishTag>),
+        reservation: StoreReservation,
     ) -> Flow {
         let message = OwnedMessage {
             payload: Bytes::copy_from_slice(packet.payload),
@@ -261,7 +296,12 @@ impl LiveSession {
             route.topic.is_custom().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
         let retained_in_flight =
             retained_in_flight.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
-        let arrived = move || retained_in_flight.map_or((), |(it, out, space)| it.applied(&out, &space.id));
+        let arrived = move || {
+            drop(reservation);
+            if let Some((in_flight, dispatcher, space)) = retained_in_flight {
+                in_flight.applied(&dispatcher, &space.id);
+            }
+        };
         let Some(packet_identifier) = packet.packet_identifier else {
             let done = move |_tickets| arrived();
             dispatcher.store_or_deliver(&self.space, publisher, &route.topic, message, done);

@@ -4,11 +4,13 @@
 //! end of the stream, with the usual pauses. If it must close earlier, for example because the device is already back
 //! and takes the session over, the remaining packets are handled here without pausing.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
 use actix::prelude::Context;
 use tokio::io::ReadBuf;
+use tokio::task::unconstrained;
 
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::close::CloseReason;
@@ -16,7 +18,7 @@ use crate::actors::shard;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
 use crate::mqtt::packet_type::PacketType;
 
-/// At most this much is read at the close, which blocks the thread's other connections.
+/// This much is read at the close, which blocks the thread's other connections.
 const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// The complete packets at the start of `bytes`, each with its raw form.
@@ -82,14 +84,28 @@ impl ConnectionActor {
         None
     }
 
+    /// A publisher that was slowed down to the speed of the log can have megabytes left in its socket, which end with
+    /// its newest values.
+    fn read_bytes_max(&self) -> usize {
+        match &self.phase {
+            Phase::Live(session) if session.paced.is_some() => {
+                self.environment.store_pacing.spare_bytes(&session.space.id).max(READ_BYTES_MAX)
+            }
+            _ => READ_BYTES_MAX,
+        }
+    }
+
     /// Appends what the transport has received, without waiting. Returns whether the stream has ended.
     fn read_available(&self, bytes: &mut Vec<u8>) -> bool {
         let (waker, mut transport) = (self.link.waker(), self.link.transport.borrow_mut());
         let mut task = std::task::Context::from_waker(&waker);
-        let (mut chunk, end) = ([0; 4096], bytes.len() + READ_BYTES_MAX);
+        let (mut chunk, end) = ([0; 4096], bytes.len() + self.read_bytes_max());
         while bytes.len() < end {
             let mut buffer = ReadBuf::new(&mut chunk);
-            match Pin::new(&mut **transport).poll_read(&mut task, &mut buffer) {
+            // Tokio's cooperative budget would end the loop after 128 reads.
+            let mut read =
+                unconstrained(poll_fn(|task| Pin::new(&mut **transport).poll_read(task, &mut buffer)));
+            match Pin::new(&mut read).poll(&mut task) {
                 Poll::Pending => return false,
                 Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
                     bytes.extend_from_slice(buffer.filled())

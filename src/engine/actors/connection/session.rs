@@ -19,6 +19,7 @@ use crate::actors::space::Space;
 use crate::actors::space::namesakes::is_shared;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
+use crate::actors::store_pacing::PacedPublisher;
 use crate::domain::device_type::DeviceType;
 use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
@@ -64,6 +65,8 @@ pub struct LiveSession {
     pub(super) last_route: LastRoute,
     /// The client's retained messages that are in flight through the Raft log.
     pub(super) logged: RetainedOrder,
+    /// Set once the client has published a stored message.
+    pub(super) paced: Option<Box<PacedPublisher>>,
     /// The stored messages that new subscriptions must get before live messages.
     pub(super) catch_up: Option<Box<CatchUp>>,
     /// The packet IDs of the client's QoS 2 publishes that await PUBREL.
@@ -104,6 +107,7 @@ impl LiveSession {
             device_type: DeviceType::default(),
             last_route: LastRoute::default(),
             logged: RetainedOrder::default(),
+            paced: None,
             catch_up: None,
             incoming: UnreleasedIdentifiers::default(),
             home: None,

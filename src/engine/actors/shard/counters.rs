@@ -105,6 +105,8 @@ counters! {
     counter publishers_slowed,
     /// Large packets that had to wait for memory before they were read.
     counter reads_paused,
+    /// Times that a publisher of stored messages was paused until the log caught up.
+    counter stored_publishes_paused,
     /// Messages put on their way to other nodes, once for each node.
     internal messages_forwarded,
     /// QoS 0 messages not sent to a node that cannot be reached, because too much waits for it.

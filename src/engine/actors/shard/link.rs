@@ -245,6 +245,10 @@ impl Link {
         self.paused.get().is_some()
     }
 
+    pub fn is_paused_for(&self, reason: PauseReason) -> bool {
+        self.paused.get() == Some(reason)
+    }
+
     /// Stops reading until [`Self::resume`] is called with the same reason.
     pub fn pause(&self, reason: PauseReason) {
         let previous = self.paused.replace(Some(reason));

@@ -23,6 +23,8 @@ pub enum PauseReason {
     /// A retained message follows others. Ends when their partitions have committed them, the other shard has room, or
     /// the other nodes have acknowledged them.
     EarlierMessages,
+    /// The space has too many stored messages waiting for the log. Ends with the connection's turn.
+    StoreWindow,
     /// A partition is congested. Ends when a batch of this shard is applied, or at the tick.
     Partition,
     /// The link to another node is congested. Ends when the link reports a lower load.
