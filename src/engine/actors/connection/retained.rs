@@ -174,7 +174,9 @@ impl LiveSession {
         let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.reader.is_empty())?;
         let catalog = environment.catalog.view();
         let principal = &self.identity.principal;
-        for _ in 0..TOPICS_PER_TURN_MAX.get() {
+        let mut checked = 0;
+        while checked < TOPICS_PER_TURN_MAX.get() {
+            checked += 1;
             if catch_up.reader.is_empty() {
                 return None;
             }
@@ -199,7 +201,7 @@ impl LiveSession {
                     }
                 }
             }
-            catch_up.reader.advance(&catalog, principal);
+            checked += catch_up.reader.advance(&catalog, principal);
         }
         Some(BacklogState::Due)
     }

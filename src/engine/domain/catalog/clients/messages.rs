@@ -6,7 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use rookery_thresholds::Threshold;
 
-use super::message_table::{matches, matches_from};
+use super::message_scan::{matches, matches_from};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::entity::StoredPublisher;
@@ -87,7 +87,7 @@ impl Catalog {
         filter: &str,
         after: &str,
     ) -> Option<&Arc<StoredMessage>> {
-        matches_from(self.messages.by_space.get(space)?, filter, Bound::Excluded(after.to_owned())).next()
+        matches_from(self.messages.by_space.get(space)?, filter, Bound::Excluded(after)).next()
     }
 
     /// The stored messages after the topic `after` that a valid filter over canonical topics matches, in string order;
@@ -99,9 +99,9 @@ impl Catalog {
         after: &str,
     ) -> Box<dyn Iterator<Item = &'a Arc<StoredMessage>> + 'a> {
         let Some(topics) = self.messages.by_space.get(space) else { return Box::new(std::iter::empty()) };
-        let from = Bound::Excluded(after.to_owned());
+        let from = Bound::Excluded(after);
         if filter.is_empty() {
-            let range = (from.as_ref().map(String::as_str), Bound::Unbounded);
+            let range = (from, Bound::Unbounded);
             return Box::new(topics.range::<_, str>(range).map(|(_, message)| message));
         }
         Box::new(matches_from(topics, filter, from))

@@ -1,13 +1,14 @@
 //! Connected clients, and the messages that they store.
 //!
 //! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the packed [`activity`];
-//! stored [`messages`] in their [`message_table`], with [`retained`], [`entry_reads`] and [`backfill`] for new
-//! subscribers.
+//! stored [`messages`] in their [`message_table`], with the [`message_scan`], [`retained`], [`entry_reads`] and
+//! [`backfill`] for new subscribers.
 
 pub(super) mod activity;
 pub mod admission;
 pub(super) mod backfill;
 pub(super) mod entry_reads;
+pub(super) mod message_scan;
 pub(super) mod message_table;
 pub(super) mod messages;
 pub(super) mod monitoring;

@@ -9,11 +9,14 @@
 //! publisher could no longer publish it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
+use super::message_scan;
 use crate::domain::catalog::command::LogPosition;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::state::Catalog;
@@ -28,9 +31,16 @@ use crate::domain::rule_selection::select_filter;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
+use crate::mqtt::topic;
 
 /// Maximum number of overtaken topics per reader, about 16 MiB. At the limit, live messages must wait.
 const OVERTAKEN_TOPICS_MAX: usize = 250_000;
+
+/// A search for a pattern's next message stops after this many topics, and continues from there.
+const EXAMINED_TOPICS_MAX: Threshold = Threshold::new(1024, 2);
+
+/// Examining this many topics costs about as much as sending one message.
+const EXAMINED_PER_MESSAGE: usize = 16;
 
 /// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
@@ -41,7 +51,7 @@ pub struct RetainedReader {
     /// The subscriptions that still have messages to read, by filter.
     subscriptions: BTreeMap<SmolStr, Subscription>,
     /// The next topic of each pattern, with the pattern's filter and index. Each pattern starts at the empty topic,
-    /// which sorts before all real topics.
+    /// which sorts before all real topics. A long search can also stop at a topic that does not match.
     next: BTreeSet<(Arc<str>, SmolStr, usize)>,
     /// The log position of the newest subscription.
     newest: LogPosition,
@@ -146,7 +156,9 @@ impl RetainedReader {
         let (topic, ..) = self.next.first()?;
         let space = reader.space();
         let message = catalog.stored_message(&space, topic)?;
-        let granted = self.at(topic).filter_map(|(_, filter, _)| self.subscriptions.get(filter));
+        let granted = self.at(topic).filter_map(|(_, filter, number)| {
+            self.subscriptions.get(filter).filter(|it| topic::matches(&it.patterns[*number].0, topic))
+        });
         let stored = LogPosition { index: message.index, offset: message.offset };
         let overtaken = self.overtaken.get(topic);
         let is_due =
@@ -161,10 +173,10 @@ impl RetainedReader {
         Some(DueMessage { message, properties: message.sendable_at(now)?, qos, identifiers })
     }
 
-    /// Advances past the next message.
-    pub fn advance(&mut self, catalog: &Catalog, reader: &Principal) {
-        let Some((topic, ..)) = self.next.first().cloned() else { return };
-        let space = reader.space();
+    /// Advances past the next message. Returns the cost of the search, as a number of messages.
+    pub fn advance(&mut self, catalog: &Catalog, reader: &Principal) -> usize {
+        let Some((topic, ..)) = self.next.first().cloned() else { return 0 };
+        let (topics, mut examined) = (catalog.messages.by_space.get(&reader.space()), 0);
         while self.overtaken.first_key_value().is_some_and(|(passed, _)| *passed <= topic) {
             self.overtaken.pop_first();
         }
@@ -174,13 +186,21 @@ impl RetainedReader {
             let (_, filter, number) = place;
             let Some(subscription) = self.subscriptions.get_mut(&filter) else { continue };
             let (pattern, next) = &mut subscription.patterns[number];
-            *next = catalog.stored_after(&space, pattern, &topic).map(|found| Arc::clone(&found.topic));
+            *next = topics.and_then(|topics| {
+                let scan = message_scan::examine(topics, pattern, Bound::Excluded(&topic));
+                let ((message, _), _) = scan
+                    .inspect(|_| examined += 1)
+                    .zip(1..)
+                    .find(|((_, is_match), count)| *is_match || *count == EXAMINED_TOPICS_MAX.get())?;
+                Some(Arc::clone(&message.topic))
+            });
             if let Some(next) = next {
                 self.next.insert((Arc::clone(next), filter, number));
             } else if subscription.patterns.iter().all(|(_, next)| next.is_none()) {
                 self.subscriptions.remove(&filter);
             }
         }
+        examined / EXAMINED_PER_MESSAGE
     }
 
     /// The patterns that are positioned at `topic`, which must be the first topic in `next`.
