@@ -5,6 +5,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
+use super::system_topics;
 use super::words::{Words, minute, short};
 use super::{ClientMatch, Finding, Permission, Rival, external, handshake, limits};
 
@@ -35,6 +36,7 @@ pub(super) fn say_of_backend(finding: &Finding, log_begins_at: Option<Timestamp>
                 .unwrap_or_default();
             words.sentence = format!("The backend is offline, and no connection attempt is logged{since}.");
         }
+        Finding::SubscriptionRefused { filter, .. } if system_topics::are_requested(filter) => {}
         Finding::SubscriptionRefused { fault: SubscriptionFault::NotAllowed, .. }
         | Finding::Ended { end: End::PublishNotAllowed, .. } => words.advice = BACKEND_TOPICS.to_owned(),
         _ => {}
@@ -76,7 +78,7 @@ fn describe(finding: &Finding, noun: &str) -> Words {
                 time(*since),
                 short(filter)
             ),
-            subscription_advice(*fault),
+            subscription_advice(filter, *fault),
         ),
         Finding::DeviceDisabled => Words::new(
             "The device is disabled, so it cannot connect.",
@@ -168,8 +170,9 @@ pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingComm
     }
 }
 
-fn subscription_advice(fault: SubscriptionFault) -> &'static str {
+fn subscription_advice(filter: &str, fault: SubscriptionFault) -> &'static str {
     match fault {
+        _ if system_topics::are_requested(filter) => system_topics::ENGLISH,
         SubscriptionFault::NotAllowed => {
             "Subscribe to the device's own topics, such as $me/device/commands/#, or add a topic rule that \
              allows this filter. The device must then subscribe again."

@@ -21,6 +21,7 @@ pub mod reports;
 pub mod rollouts;
 mod russian;
 pub mod sessions;
+pub mod system_topics;
 mod words;
 
 use rookery_engine::domain::connection_event::{ConnectionEvent, End, Refusal, SubscriptionFault};

@@ -5,6 +5,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
+use super::system_topics;
 use super::words::{Words, minute, short};
 use super::{ClientMatch, Finding, Permission, Rival, external, handshake, limits};
 
@@ -47,7 +48,7 @@ pub(super) fn say(finding: &Finding) -> Words {
                 Moment::new(*since).since,
                 short(filter)
             ),
-            subscription_advice(*fault),
+            subscription_advice(filter, *fault),
         ),
         Finding::DeviceDisabled => Words::new(
             "Устройство отключено, поэтому не может подключиться.",
@@ -132,8 +133,9 @@ pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingComm
     }
 }
 
-fn subscription_advice(fault: SubscriptionFault) -> &'static str {
+fn subscription_advice(filter: &str, fault: SubscriptionFault) -> &'static str {
     match fault {
+        _ if system_topics::are_requested(filter) => system_topics::RUSSIAN,
         SubscriptionFault::NotAllowed => {
             "Подпишите его на собственные топики, например $me/device/commands/#, или добавьте правило, которое \
              разрешит читать этот. После этого устройство должно подписаться заново."

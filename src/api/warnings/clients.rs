@@ -15,6 +15,7 @@ use rookery_proto::rookery::node::v1::Backlog;
 use super::kind::WarningKind;
 use super::set::{Affected, WarningSet};
 use crate::diagnosis::language::{self, Language};
+use crate::diagnosis::system_topics;
 
 /// How long a warning about a past event lasts.
 pub(super) const RECENT_S: u64 = 15 * 60;
@@ -79,12 +80,14 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
         let (what, limit) = match *kind {
             IncidentKind::SubscriptionRejected { connection, reason } => {
                 if let Some(affected) = still_unsubscribed(catalog, &incident, connection) {
+                    let reason =
+                        if system_topics::are_requested(topic) { system_topics::ENGLISH } else { reason };
                     let detail = format!("{topic:?}: {reason}");
                     warnings.add(&WarningKind::SUBSCRIPTION_REJECTED, affected, at.seconds(), &detail);
                 }
                 continue;
             }
-            IncidentKind::PublishDropped => continue,
+            IncidentKind::PublishDropped | IncidentKind::DeliveriesDropped => continue,
             _ if age_s(*at) > RECENT_S => continue,
             IncidentKind::QueueDisplaced { messages, limit } => {
                 let count =

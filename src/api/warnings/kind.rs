@@ -30,6 +30,8 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::MAILBOX_FULL,
     &WarningKind::SUBSCRIPTION_REJECTED,
     &WarningKind::PUBLISHES_DROPPED,
+    &WarningKind::MESSAGES_NOT_STORED,
+    &WarningKind::DELIVERIES_DROPPED,
 ];
 
 impl WarningKind {
@@ -244,6 +246,32 @@ impl WarningKind {
             "Сообщения подтверждены и отброшены",
             "Если так не задумано, добавьте правило или метку, по которой оно выбирает устройства. Выполните \
              `rookery device why`.",
+        ],
+    };
+
+    /// A retained message or state with QoS 0 was not stored. This is a notice.
+    pub const MESSAGES_NOT_STORED: Self = Self {
+        code: "messages_not_stored",
+        english: [
+            "QoS 0 messages not stored",
+            "Their topics may keep an older value. Remove the cause, and publish the values again.",
+        ],
+        russian: [
+            "Сообщения QoS 0 не сохранены",
+            "В их топиках может остаться прежнее значение. Устраните причину и опубликуйте значения заново.",
+        ],
+    };
+
+    /// QoS 0 messages did not fit into a subscriber's send buffer. This is a notice.
+    pub const DELIVERIES_DROPPED: Self = Self {
+        code: "deliveries_dropped",
+        english: [
+            "QoS 0 messages dropped for slow subscribers",
+            "Speed up the subscriber, raise limits.outbox_bytes_max, or use QoS 1 with a persistent session.",
+        ],
+        russian: [
+            "Сообщения QoS 0 не доставлены медленным подписчикам",
+            "Ускорьте подписчика, увеличьте limits.outbox_bytes_max или используйте QoS 1 с постоянной сессией.",
         ],
     };
 

@@ -6,7 +6,7 @@
 //! [`silence`] finds the registries with many silent devices.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 //! [`certificates`] finds the registries whose devices are about to be locked out.
-//! [`dropped`] gives a notice: it has the form of a warning, but may be intended, and so is listed separately.
+//! [`dropped`] gives notices, which have the form of a warning, but may be intended, and so are listed separately.
 
 pub mod certificates;
 pub mod clients;

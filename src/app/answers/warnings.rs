@@ -25,6 +25,8 @@ pub fn collect(
     failing_identity_sources(identities, &mut warnings);
     let mut notices = WarningSet::new(&catalog, query);
     dropped::add_publishes(&mut notices, &catalog, &environment.event_log.dropped_publishes);
+    dropped::add_deliveries(&mut notices, &catalog, &environment.event_log.dropped_deliveries);
+    dropped::add_unstored(&mut notices, &catalog, &environment.spaces);
     NodeWarnings { warnings: warnings.finish(Language::English), notices: notices.finish(Language::English) }
 }
 

@@ -36,6 +36,8 @@ pub enum IncidentKind {
     },
     /// A forbidden publish was discarded without an error for the client.
     PublishDropped,
+    /// QoS 0 messages did not fit into a subscriber's buffer. [`Incident::topic`] has the client ID.
+    DeliveriesDropped,
     /// A client was disconnected because its buffer was full.
     SlowSubscriber,
     /// A persistent session with queued messages was deleted to make room for another one of the same username.

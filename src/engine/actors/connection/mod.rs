@@ -139,6 +139,13 @@ impl StreamHandler<ReadEvent> for ConnectionActor {
                 self.return_unused_turn();
             }
             ReadEvent::Backlog => self.send_backlog(),
+            ReadEvent::Dropped => {
+                if let Phase::Live(session) = &self.phase {
+                    self.environment
+                        .event_log
+                        .deliveries_dropped(&session.identity, &session.client.client_id);
+                }
+            }
             ReadEvent::Close(reason) => self.close(&reason, context),
         }
     }

@@ -38,6 +38,8 @@ pub enum ReadEvent {
     Resumed,
     /// There may be room for the backlog: retained messages, held live messages, device commands or queued messages.
     Backlog,
+    /// A QoS 0 message was dropped, because the client reads too slowly.
+    Dropped,
     /// The connection must close.
     Close(CloseReason),
 }
@@ -111,6 +113,9 @@ impl Stream for ReadStream {
         this.link.register(task.waker());
         if this.ended {
             return Poll::Pending;
+        }
+        if this.link.has_unreported_drop.take() {
+            return Poll::Ready(Some(ReadEvent::Dropped));
         }
         if let Some(reason) = take_due_close(&this.link) {
             this.ended = true;

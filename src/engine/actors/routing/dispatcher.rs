@@ -14,8 +14,8 @@ use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::routing::link_routes::LinkCaches;
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
-use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
+use crate::actors::space::{Space, UnstoredMessage};
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
@@ -183,13 +183,16 @@ impl Dispatcher {
     ) {
         let (context, kept) = ((Arc::clone(self), Arc::clone(space), topic.clone()), message.clone());
         self.store(space, publisher, topic, message, move |result| {
-            // If the entry may have been applied, delivering again risks a duplicate, which only QoS 1 allows.
-            let uncertain = result.as_ref().is_err_and(StoreError::may_have_applied);
+            let Err(error) = result else { return done(Vec::new()) };
+            let (this, space, topic) = context;
             let mut tickets = Vec::new();
-            if result.is_err() && !(uncertain && kept.qos != QoS::AtLeastOnce) {
-                let (this, space, topic) = context;
+            // If the entry may have been applied, delivering again risks a duplicate, which only QoS 1 allows.
+            if !error.may_have_applied() || kept.qos == QoS::AtLeastOnce {
                 tickets = this.deliver(&this.route(&space, &topic), &kept.outgoing(topic.is_custom()));
             }
+            let folder = this.catalog.read(|catalog| catalog.folder_of_space(&space.id).cloned());
+            *space.last_unstored.lock() =
+                Some(UnstoredMessage { topic: topic.shared(), error, at: clock::now(), folder });
             done(tickets);
         });
     }

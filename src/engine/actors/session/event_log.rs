@@ -82,6 +82,8 @@ pub struct EventLog {
     pub incidents: IncidentTable,
     /// Kept apart from `incidents`, so that a fleet which drops messages on purpose displaces no warnings.
     pub dropped_publishes: IncidentTable,
+    /// Kept apart for the same reason.
+    pub dropped_deliveries: IncidentTable,
     /// The queue sizes of the sessions that may be deleted at a quota.
     pub displaced_queues: DisplacedQueues,
     repeats: Mutex<Repeats>,
@@ -95,6 +97,7 @@ impl EventLog {
             records,
             incidents: IncidentTable::default(),
             dropped_publishes: IncidentTable::default(),
+            dropped_deliveries: IncidentTable::default(),
             displaced_queues: DisplacedQueues::default(),
             repeats: Mutex::default(),
         }
@@ -139,8 +142,11 @@ impl EventLog {
 
     /// Records an event for status warnings.
     pub fn incident(&self, principal: &Principal, kind: IncidentKind, topic: &str) {
-        let table =
-            if kind == IncidentKind::PublishDropped { &self.dropped_publishes } else { &self.incidents };
+        let table = match kind {
+            IncidentKind::PublishDropped => &self.dropped_publishes,
+            IncidentKind::DeliveriesDropped => &self.dropped_deliveries,
+            _ => &self.incidents,
+        };
         table.record(Incident {
             principal: principal.clone(),
             folder: self.folder_of(principal.id()).into(),
@@ -349,6 +355,18 @@ impl EventLog {
     pub fn stored_messages_left_out(&self, identity: &ClientIdentity, count: usize) {
         let message = format!("{count} stored messages left out: the queue is full");
         self.note(Level::Warn, identity.principal.id(), message);
+    }
+
+    /// Reports that a subscriber misses QoS 0 messages. Skips the node's log, which one broadcast could flood.
+    #[cold]
+    pub fn deliveries_dropped(&self, identity: &ClientIdentity, client_id: &str) {
+        if identity.is_view() {
+            return;
+        }
+        let client_id = one_line(without_jwt(client_id));
+        self.incident(&identity.principal, IncidentKind::DeliveriesDropped, &client_id);
+        let message = format!("QoS 0 messages dropped: client \"{client_id}\" reads too slowly");
+        self.keep(Level::Warn, identity.principal.id(), message.into());
     }
 
     /// Logs at CONNECT that the last will's topic is forbidden. The permission is checked again when the will is due.

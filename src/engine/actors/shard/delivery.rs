@@ -64,8 +64,7 @@ impl ShardState {
         };
         let bytes = head.len() + payload.as_ref().map_or(0, |payload| payload.len());
         if outbox.output.pending_bytes() + bytes > limit {
-            self.handle().counters.messages_dropped_outbox_full.add(1);
-            return;
+            return self.drop_plain(target);
         }
         if bytes > outbox.packet_bytes_max as usize {
             self.handle().counters.messages_dropped_too_large.add(1);
@@ -83,6 +82,16 @@ impl ShardState {
         self.handle().counters.messages_sent.add(1);
         self.sample_delivered(target.index);
         self.mark_dirty(target.index);
+    }
+
+    /// Counts and reports a QoS 0 message that does not fit into a connection's outbox.
+    #[cold]
+    pub(super) fn drop_plain(&mut self, target: LocalSlot) {
+        self.handle().counters.messages_dropped_outbox_full.add(1);
+        let tick = self.tick();
+        if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
+            link.note_drop(tick);
+        }
     }
 
     /// As [`Self::deliver_plain`] for each packet of a burst, but with one copy where no limit is near.

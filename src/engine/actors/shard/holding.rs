@@ -97,8 +97,7 @@ impl ShardState {
         let Some(outbox) = self.get(target) else { return };
         let Some(held) = &mut outbox.held else { return };
         if outbox.output.pending_bytes() + held.plain_bytes + bytes > limit {
-            self.handle().counters.messages_dropped_outbox_full.add(1);
-            return;
+            return self.drop_plain(target);
         }
         held.messages.push(HeldMessage::Plain(Arc::from(head), payload.clone()));
         held.plain_bytes += bytes;

@@ -11,6 +11,9 @@ use crate::actors::close::CloseReason;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
+/// A report takes locks that all threads share, so a slow subscriber gets one a minute.
+const DROP_REPORT_TICKS: u32 = 120;
+
 /// Whether a connection has a backlog to send: retained messages, held live messages, device commands or queued
 /// messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +102,10 @@ pub struct Link {
     pub is_unwritable: Cell<bool>,
     /// The transport has reported the end of the stream, or an error.
     pub has_input_ended: Cell<bool>,
+    /// The tick at which `has_unreported_drop` was last set.
+    drop_noted_tick: Cell<Option<u32>>,
+    /// A QoS 0 message did not fit into the outbox, and the actor has yet to report that.
+    pub has_unreported_drop: Cell<bool>,
     pub responses: Cell<ResponseGate>,
     pub backlog: Cell<BacklogState>,
     pub read_turn: Cell<ReadTurn>,
@@ -128,6 +135,8 @@ impl Link {
             write_blocked: Cell::new(false),
             is_unwritable: Cell::new(false),
             has_input_ended: Cell::new(false),
+            drop_noted_tick: Cell::new(None),
+            has_unreported_drop: Cell::new(false),
             responses: Cell::new(ResponseGate::Open),
             backlog: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
@@ -172,6 +181,15 @@ impl Link {
     pub fn wake(&self) {
         if let Some(waker) = self.waker.borrow().as_ref() {
             waker.wake_by_ref();
+        }
+    }
+
+    /// Lets the actor report that a QoS 0 message did not fit into the outbox.
+    pub fn note_drop(&self, tick: u32) {
+        if self.drop_noted_tick.get().is_none_or(|last| tick.wrapping_sub(last) >= DROP_REPORT_TICKS) {
+            self.drop_noted_tick.set(Some(tick));
+            self.has_unreported_drop.set(true);
+            self.wake();
         }
     }
 

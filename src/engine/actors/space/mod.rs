@@ -34,6 +34,7 @@ use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, TopicClass};
 use crate::domain::catalog::{Catalog, Gate};
+use crate::domain::id::FolderId;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
 use crate::domain::names::Names as _;
@@ -44,6 +45,8 @@ use crate::domain::resolve::TopicOptions;
 use crate::domain::rule_selection::{RuleSelection, SessionSelection};
 use crate::domain::session::SessionId;
 use crate::domain::subscription::Grant;
+use crate::domain::timestamp::Timestamp;
+use crate::store::StoreError;
 use crate::store::queues::QueueAllowance;
 
 const LOG_TARGET: &str = "rookery::actors::space";
@@ -67,6 +70,16 @@ const PASS_DELAY: Threshold<Duration> = Threshold::new(Duration::ZERO, Duration:
 /// space had no stored message.
 pub type SnapshotOfChange = Arc<OnceLock<Option<Box<Catalog>>>>;
 
+/// A QoS 0 message or last will that could not be stored.
+#[derive(Debug, Clone)]
+pub struct UnstoredMessage {
+    pub topic: Arc<str>,
+    pub error: StoreError,
+    pub at: Timestamp,
+    /// The space's folder at that time.
+    pub folder: Option<FolderId>,
+}
+
 /// A topic space on this node. Only the catalog observer and [`Self::reindex`] write the index; connections read it.
 #[derive(Debug)]
 pub struct Space {
@@ -80,6 +93,8 @@ pub struct Space {
     pub namesakes: namesakes::Namesakes,
     /// The monitoring messages that are due for this node's applications.
     pub presence: presence::PresenceUpdates,
+    /// The last message that was not stored, and whose publisher could not be told.
+    pub last_unstored: Mutex<Option<UnstoredMessage>>,
     /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveSharedSubscriptions>,
     own_node: OwnNode,
@@ -116,6 +131,7 @@ impl Space {
             queue_allowance: Arc::default(),
             namesakes: namesakes::Namesakes::default(),
             presence: presence::PresenceUpdates::default(),
+            last_unstored: Mutex::default(),
             own_node,
             index: RwLock::new(SubscriptionIndex::default()),
             reindexing: Reindexing::default(),
