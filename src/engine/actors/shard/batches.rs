@@ -2,6 +2,7 @@
 //! [`super::pacing`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -70,15 +71,34 @@ pub(super) struct ShardSharedSubscriptions {
     pub(super) consumers: BTreeMap<QueueId, SharedSubscriptionConsumer>,
     /// The shared subscriptions to serve at the end of the turn.
     pub(super) due: Vec<QueueId>,
+    /// The shared subscriptions whose feed needed more room when it was last served.
+    pub(super) needing_room: BTreeSet<QueueId>,
 }
 
 impl ShardSharedSubscriptions {
+    /// A connection's next shared subscription that needs room. Skips through both sets, either of which can be large.
+    pub(super) fn next_needing_room(&self, target: LocalSlot, mut from: Bound<QueueId>) -> Option<QueueId> {
+        loop {
+            let needy = *self.needing_room.range((from, Bound::Unbounded)).next()?;
+            let (_, own) = *self.memberships.range((target, needy)..=(target, QueueId(u64::MAX))).next()?;
+            if own == needy {
+                return Some(own);
+            }
+            from = Bound::Included(own);
+        }
+    }
+
     /// Replaces the members that a shared subscription has on this shard.
     pub(super) fn set_members(&mut self, id: QueueId, targets: Vec<LocalSlot>) {
-        for target in self.members.remove(&id).unwrap_or_default() {
-            self.memberships.remove(&(target, id));
+        let before = self.members.remove(&id).unwrap_or_default();
+        // Members keep their order, so a join or a leave changes only one place in the list.
+        let same_start = before.iter().zip(&targets).take_while(|(old, new)| old == new).count();
+        let (old, new) = (&before[same_start..], &targets[same_start..]);
+        let same_end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+        for target in &old[..old.len() - same_end] {
+            self.memberships.remove(&(*target, id));
         }
-        self.memberships.extend(targets.iter().map(|target| (*target, id)));
+        self.memberships.extend(new[..new.len() - same_end].iter().map(|target| (*target, id)));
         if !targets.is_empty() {
             self.members.insert(id, targets);
         }
@@ -140,4 +160,25 @@ pub(super) enum Paced {
     Read(LocalSlot),
     Step(oneshot::Sender<()>),
     Page(LocalSlot, QueuePage),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each PUBACK served all shared subscriptions of its connection.
+    #[test]
+    fn a_member_wakes_only_its_own_shared_subscriptions_that_need_room() {
+        let [a, b, c] = [0, 1, 2].map(|index| LocalSlot { index, generation: 0 });
+        let mut groups = ShardSharedSubscriptions::default();
+        (0..100).for_each(|id| groups.set_members(QueueId(id), vec![a, b, c]));
+        groups.set_members(QueueId(7), vec![a, c]);
+        groups.set_members(QueueId(9), vec![c, b]);
+        groups.needing_room.extend([7, 9, 50, 200].map(QueueId));
+        let woken = [a, b, c].map(|member| {
+            let next = |id: &QueueId| groups.next_needing_room(member, Bound::Excluded(*id));
+            Vec::from_iter(std::iter::successors(next(&QueueId(0)), next).map(|id| id.0))
+        });
+        assert_eq!(woken, [vec![7, 50], vec![9, 50], vec![7, 9, 50]]);
+    }
 }

@@ -28,6 +28,8 @@ use crate::store::{CatalogHandle, Urgency};
 
 /// The maximum number of messages in flight to one member. Other members cannot take over a slow member's messages.
 const IN_FLIGHT_MAX: usize = 100;
+/// This much room already asks every partition for a full page.
+const COUNTED_ROOM_MAX: usize = 8192;
 /// Messages that no member has accepted within this many ticks are returned to the leader.
 const WAIT_TICKS_MAX: u32 = 2;
 
@@ -53,6 +55,7 @@ impl PersistentSharedSubscriptions<'_> {
         self.shard.groups.set_members(id, members.iter().map(|member| member.slot.into()).collect());
         let epoch = members.first().map(|member| member.epoch);
         let mut known = self.shard.groups.consumers.remove(&id);
+        self.shard.groups.needing_room.remove(&id);
         // The leaders release the messages that a consumer held in an epoch that has ended.
         let ended = known.take_if(|known| epoch.is_some_and(|epoch| epoch != known.feed.epoch()));
         self.shard.bytes -= ended.map_or(0, |ended| ended.feed.waiting_bytes());
@@ -149,11 +152,10 @@ impl PersistentSharedSubscriptions<'_> {
 
     /// Schedules the shared subscriptions of a connection that may have room for more messages.
     pub(super) fn mark_member_ready(mut self, target: LocalSlot) {
-        let mut from = Bound::Included((target, QueueId(0)));
-        let to = Bound::Included((target, QueueId(u64::MAX)));
-        while let Some(&membership) = self.shard.groups.memberships.range((from, to)).next() {
-            self.with_consumer(membership.1, |_| {});
-            from = Bound::Excluded(membership);
+        let mut from = Bound::Unbounded;
+        while let Some(id) = self.shard.groups.next_needing_room(target, from) {
+            self.with_consumer(id, |_| {});
+            from = Bound::Excluded(id);
         }
     }
 
@@ -175,8 +177,7 @@ impl PersistentSharedSubscriptions<'_> {
                 self.review_declined(&mut consumer);
             }
             let has_sent = self.send_taken(id, &mut consumer);
-            let rooms = consumer.members.iter().filter_map(|member| self.room_for_taken(member.slot.into()));
-            let room = rooms.reduce(|all, room| all + room);
+            let room = self.room_of_members(&consumer.members);
             if room.is_none() {
                 self.report_acknowledged(id, &mut consumer, Urgency::Immediate);
             }
@@ -191,10 +192,27 @@ impl PersistentSharedSubscriptions<'_> {
                 self.shard.wake_queueing();
                 self.shard.handle().control(Control::Continue);
             }
+            if room.is_some() && consumer.feed.needs_room() {
+                self.shard.groups.needing_room.insert(id);
+            } else {
+                self.shard.groups.needing_room.remove(&id);
+            }
             if !consumer.members.is_empty() || !consumer.feed.is_settled() {
                 self.shard.groups.consumers.insert(id, consumer);
             }
         }
+    }
+
+    /// How many messages the members can accept now, counted up to [`COUNTED_ROOM_MAX`]; `None` if all have left.
+    fn room_of_members(&mut self, members: &[ConnectedMember]) -> Option<usize> {
+        let mut rooms = members.iter().filter_map(|member| self.room_for_taken(member.slot.into()));
+        let mut total = rooms.next()?;
+        while total < COUNTED_ROOM_MAX
+            && let Some(room) = rooms.next()
+        {
+            total += room;
+        }
+        Some(total)
     }
 
     /// The number of messages that a member can accept now; `None` if the member has disconnected.

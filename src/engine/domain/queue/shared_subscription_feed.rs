@@ -250,6 +250,13 @@ impl SharedSubscriptionFeed {
         self.waiting_bytes
     }
 
+    /// Whether more room at a member would change anything. An idle feed has already asked every partition.
+    pub fn needs_room(&self) -> bool {
+        !self.waiting.is_empty()
+            || !self.declined.members.is_empty()
+            || self.lanes.iter().any(|lane| lane.asked.is_none())
+    }
+
     /// Whether the feed holds no message, has no outstanding request, and has nothing to report.
     pub fn is_settled(&self) -> bool {
         let is_quiet =
