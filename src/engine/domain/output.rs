@@ -93,6 +93,10 @@ pub fn selects(
     if !is_client_topic(topic) {
         return *topic.class() == TopicClass::Lifecycle && topic::matches(filter, topic.as_str());
     }
+    if topic.is_custom() {
+        // Such a topic has no other names.
+        return topic::matches(filter, topic.as_str());
+    }
     let by_other_name = || match filter.split('/').next() {
         Some("devices" | "registries") if !settings.strict_topics => {
             topic::matches(filter, &Rename::DollarLess.name(topic))

@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 use super::indexed::IndexedList;
 use super::options::{SHARE_PREFIX, SubscriptionOptions, split_shared};
 use super::packed;
+use crate::mqtt::topic;
 
 /// A longer list is indexed, which takes about 300 bytes more per subscription.
 pub(super) const PACKED_MAX: Threshold = Threshold::new(128, 2);
@@ -139,7 +140,7 @@ impl Subscriptions {
     /// The subscriptions that match a topic name, in subscription order.
     pub fn matching(&self, name: &str) -> impl Iterator<Item = (&str, SubscriptionOptions)> {
         let indexed = self.indexed().map(|it| it.in_order(it.matching(name))).unwrap_or_default();
-        self.scan(move |filter| packed::matches(filter, name)).chain(indexed)
+        self.scan(move |filter| topic::matches(filter, name)).chain(indexed)
     }
 
     /// The filters of the shared subscriptions, in subscription order.
@@ -151,7 +152,7 @@ impl Subscriptions {
     /// The subscriptions that begin with `$share/` or match one of the names, in subscription order.
     pub fn shared_or_matching(&self, names: &[Arc<str>]) -> Vec<(&str, SubscriptionOptions)> {
         let Some(indexed) = self.indexed() else {
-            let matches = |filter: &str| names.iter().any(|name| packed::matches(filter, name));
+            let matches = |filter: &str| names.iter().any(|name| topic::matches(filter, name));
             return self.scan(|filter| filter.starts_with(SHARE_PREFIX) || matches(filter)).collect();
         };
         let matching = names.iter().flat_map(|name| indexed.matching(name));

@@ -8,7 +8,6 @@ use std::fmt::Write as _;
 use super::options::SubscriptionOptions;
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
-use crate::mqtt::topic;
 
 /// Terminates an entry. MQTT strings cannot contain this character (MQTT-1.5.3-2).
 pub(super) const END: char = '\0';
@@ -47,14 +46,6 @@ pub(super) fn select(
             entry.split_at(if entry.starts_with(OPTIONS_MARKER) { LONG_HEAD_BYTES } else { 1 });
         passes(filter).then(|| (position, (filter, read_options(head).expect("packed entries are valid"))))
     })
-}
-
-/// As [`topic::matches`], but rejects most other filters without splitting them into levels.
-pub(super) fn matches(filter: &str, name: &str) -> bool {
-    let is_wildcard = |byte| byte == b'+' || byte == b'#';
-    let first_difference =
-        filter.bytes().zip(name.bytes()).find(|(own, other)| own != other || is_wildcard(*own));
-    first_difference.is_none_or(|(own, _)| is_wildcard(own)) && topic::matches(filter, name)
 }
 
 fn read_options(head: &str) -> Option<SubscriptionOptions> {

@@ -11,6 +11,7 @@ use super::list::Subscriptions;
 use super::options::SubscriptionOptions;
 use super::packed;
 use crate::domain::stamp::Stamp;
+use crate::mqtt::topic;
 
 /// One stamp for each subscription of a list. All methods take that list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +62,7 @@ impl SubscriptionStarts {
     /// The options of the subscriptions that match a topic name, and began no later than `latest`.
     pub fn matching(&self, list: &Subscriptions, name: &str, latest: Stamp) -> Vec<SubscriptionOptions> {
         match &self.0 {
-            Stamps::InOrder(stamps) => packed::select(list.packed(), |filter| packed::matches(filter, name))
+            Stamps::InOrder(stamps) => packed::select(list.packed(), |filter| topic::matches(filter, name))
                 .filter_map(|(position, (_, options))| (stamps[position] <= latest).then_some(options))
                 .collect(),
             Stamps::ByFilter(stamps) => list

@@ -115,6 +115,11 @@ pub fn hides_dollar_topic(filter: &str, topic: &str) -> bool {
 /// `#` takes its parent level and everything below (`X/#` matches `X`, MQTT-4.7.1-2). The rule for names
 /// that begin with `$` is left to [`hides_dollar_topic`].
 pub fn levels_match(filter: &str, topic: &str) -> bool {
+    // Most filters differ from a topic before their first wildcard, which is cheap to see.
+    let mut literal = filter.bytes().take_while(|byte| !matches!(byte, b'+' | b'#')).zip(topic.bytes());
+    if literal.any(|(own, other)| own != other) {
+        return false;
+    }
     let mut topic_levels = levels(topic);
     for filter_level in levels(filter) {
         if filter_level == "#" {
