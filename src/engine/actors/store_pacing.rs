@@ -58,9 +58,15 @@ pub struct PacedPublisher {
     bytes: Arc<AtomicUsize>,
     /// Receives the reservation for the message at which the connection has paused.
     turn: Option<oneshot::Receiver<StoreReservation>>,
+    has_paused: bool,
 }
 
 impl PacedPublisher {
+    /// Whether the publisher has ever had to wait.
+    pub fn has_paused(&self) -> bool {
+        self.has_paused
+    }
+
     /// Frees the room that was reserved for a message which is not stored after all.
     pub fn return_turn(&mut self) {
         self.turn = None;
@@ -112,6 +118,7 @@ impl StorePacing {
         let (turn, receiver) = oneshot::channel();
         window.waiting.push_back(Waiter { bytes, publisher_bytes, turn, resume: resumer() });
         publisher.turn = Some(receiver);
+        publisher.has_paused = true;
         None
     }
 

@@ -39,7 +39,8 @@ fn awaits_acknowledgement(packet: &[u8], frame: &Frame<'_>) -> bool {
 
 impl ConnectionActor {
     /// Returns a new close reason if one of the packets ends the connection. A client that is still there loses its
-    /// unhandled packets, and resends those that need an acknowledgement.
+    /// unhandled packets, and resends those that need an acknowledgement. But if the server has slowed a publisher
+    /// down, its QoS 0 messages are handled, because the end of its stream may still be on the way.
     pub(super) fn handle_remainder(
         &mut self,
         reason: &CloseReason,
@@ -55,20 +56,23 @@ impl ConnectionActor {
             return None;
         }
         let mut bytes = self.link.tail.take();
-        let buffered = bytes.len();
-        let has_ended = self.link.has_input_ended.get() || self.read_available(&mut bytes);
+        let (buffered, paced_bytes_max) = (bytes.len(), self.paced_bytes_max());
+        let has_ended = self.link.has_input_ended.get()
+            || self.read_available(&mut bytes, paced_bytes_max.unwrap_or(READ_BYTES_MAX));
         shard.handle().counters.bytes_received.add((bytes.len() - buffered) as u64);
         let bytes = &bytes[self.skip(bytes.len())..];
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
         let has_left = has_ended
             || self.link.is_unwritable.get()
             || frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
-        let (true, Phase::Live(session)) = (has_left, &mut self.phase) else { return None };
+        let (true, Phase::Live(session)) = (has_left || paced_bytes_max.is_some(), &mut self.phase) else {
+            return None;
+        };
         // Stop enforcing the order of retained and live messages: reordering is better than losing them.
         session.logged.forget();
         self.link.with_tap(|tap| tap.skip_packets(bytes));
         // Later messages must not overtake one that cannot be accepted now, and that the client may resend.
-        let mut has_gap = false;
+        let mut has_gap = !has_left;
         for (packet, frame) in frames(bytes, limits) {
             let may_be_resent = awaits_acknowledgement(packet, &frame);
             if has_gap && may_be_resent {
@@ -85,21 +89,18 @@ impl ConnectionActor {
     }
 
     /// A publisher that was slowed down to the speed of the log can have megabytes left in its socket, which end with
-    /// its newest values.
-    fn read_bytes_max(&self) -> usize {
-        match &self.phase {
-            Phase::Live(session) if session.paced.is_some() => {
-                self.environment.store_pacing.spare_bytes(&session.space.id).max(READ_BYTES_MAX)
-            }
-            _ => READ_BYTES_MAX,
-        }
+    /// its newest values. Returns how much to read for such a publisher.
+    fn paced_bytes_max(&self) -> Option<usize> {
+        let Phase::Live(session) = &self.phase else { return None };
+        let spare_bytes = || self.environment.store_pacing.spare_bytes(&session.space.id).max(READ_BYTES_MAX);
+        session.paced.as_ref()?.has_paused().then(spare_bytes)
     }
 
     /// Appends what the transport has received, without waiting. Returns whether the stream has ended.
-    fn read_available(&self, bytes: &mut Vec<u8>) -> bool {
+    fn read_available(&self, bytes: &mut Vec<u8>, bytes_max: usize) -> bool {
         let (waker, mut transport) = (self.link.waker(), self.link.transport.borrow_mut());
         let mut task = std::task::Context::from_waker(&waker);
-        let (mut chunk, end) = ([0; 4096], bytes.len() + self.read_bytes_max());
+        let (mut chunk, end) = ([0; 4096], bytes.len() + bytes_max);
         while bytes.len() < end {
             let mut buffer = ReadBuf::new(&mut chunk);
             // Tokio's cooperative budget would end the loop after 128 reads.
