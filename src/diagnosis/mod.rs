@@ -7,7 +7,8 @@
 //! contains the texts about tokens and authentication services.
 //! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
 //! device's rollouts. [`reports`] says when a device last published, and whether it is silent. [`denial`] names the
-//! topic rule that withholds a topic. [`gateways`] has the advice for devices behind gateways.
+//! topic rule that withholds a topic. [`gateways`] has the advice for devices behind gateways, and
+//! [`system_topics`] that for subscribers of `$SYS`.
 
 pub mod denial;
 mod english;

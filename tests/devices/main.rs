@@ -294,6 +294,8 @@ cases!(status {
     stray_bytes,
     stalls_and_drops,
     dropped_publishes,
+    lost_qos_0_messages,
+    system_topics,
     quotas,
     rejected_subscriptions_across_nodes_and_folders,
 });

@@ -515,34 +515,5 @@ fn watches_presence(session: &Session, topics: TopicOptions) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::domain::device_type::DeviceType;
-    use crate::domain::sleeping_fleet::SleepingFleet;
-    use crate::domain::subscription::Subscriptions;
-
-    #[test]
-    fn a_snapshot_closes_an_application_that_reads_states_or_lifecycle_events() {
-        let fleet = SleepingFleet::new(1, QoS::AtMostOnce);
-        let device = fleet.catalog.session(fleet.sessions[0]).unwrap();
-        for (filter, is_closed) in [
-            ("$devices/+/state", true),
-            ("$share/workers/$devices/pump/state", true),
-            ("$lifecycle/+/+", true),
-            ("$devices/+/config", true),
-            ("$monitoring/#", true),
-            ("$devices/+/events", false),
-        ] {
-            let subscriptions =
-                Subscriptions::new([(filter, SubscriptionOptions::from(QoS::AtMostOnce))]).unwrap();
-            let session =
-                Session { device_type: DeviceType::Service, subscriptions, ..Session::clone(device) };
-            assert_eq!(
-                reads_through_log(&fleet.catalog, &session, TopicOptions::default())
-                    || watches_presence(&session, TopicOptions::default()),
-                is_closed,
-                "{filter}"
-            );
-        }
-    }
-}
+#[path = "observer_tests.rs"]
+mod tests;

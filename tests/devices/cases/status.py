@@ -6,6 +6,7 @@ import raw_mqtt
 from fleet_calls import Fleet, with_quotas
 from nodes import Node, cluster, until_serving
 from plant import REGISTRY
+from raw_client import RawClient
 from rest import PERMISSION_DENIED
 from stage import HOST, PATIENCE_S, same, until
 
@@ -91,6 +92,34 @@ def dropped_publishes(stage):
     same((status["warning_details"], status["notices"][0]["kind"]), ([], "publishes_dropped"))
     fleet.change(rules=[{"publish": ["meters/#"]}])
     same(named(), ["d1"])
+
+
+def lost_qos_0_messages(stage):
+    fleet = Fleet(stage, with_quotas(stage, permanent_topics_per_entity_max=1))
+    RawClient.connected(fleet.node, REGISTRY, "archive").subscribe("$devices/+/events", qos=0)
+    device = RawClient.connected(fleet.node, "d1")
+    for part in "ab":
+        device.start_publish(f"$me/device/state/{part}", "on", 0, qos=0)
+    for _ in range(300):
+        device.start_publish("$me/device/events", "part", 0, qos=0, size=100_000)
+
+    def notices(api=fleet.api):
+        return {it["kind"]: it["cases"][0]["detail"] for it in api.get("warnings")["notices"]}
+
+    until(lambda: len(notices()) == 2, notices)
+    assert '"archive"' in notices()["deliveries_dropped"] and "state/b" in notices()["messages_not_stored"], notices()
+    assert "dropped for slow subscribers" in " ".join(fleet.node.run("status", "--strict").split())
+    same(notices(fleet.caller(grants=[{"folderId": "elsewhere", "role": "ADMIN"}])), {})
+
+
+def system_topics(stage):
+    """The advice for `$SYS/#` was to add a topic rule."""
+    fleet = Fleet(stage)
+    for login in ("d1", REGISTRY):
+        same(RawClient.connected(fleet.node, login).try_subscribe("$SYS/#"), [False])
+    assert all("/readyz" in it["detail"] for it in until_affected(fleet, "subscription_rejected", "d1", REGISTRY))
+    for subject in (("device", "why", "d1"), ("registry", "why", REGISTRY)):
+        until(lambda it=subject: "/metrics" in fleet.node.attempt(*it).stdout, f"{subject} explains $SYS")
 
 
 def stalls_and_drops(stage):

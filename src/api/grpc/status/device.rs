@@ -29,6 +29,7 @@ use crate::diagnosis::message::{RefusedMessage, refused_message};
 use crate::diagnosis::reports::{rejected_since_last_report, with_last_report};
 use crate::diagnosis::rollouts::{RolloutFacts, with_rollouts};
 use crate::diagnosis::sessions::{CommandObstacle, PersistentSessionFacts, QueueFacts, WaitingCommands};
+use crate::diagnosis::system_topics;
 use crate::diagnosis::{DeviceFacts, Finding, Happening, Rival, diagnose};
 use crate::fleet::rollouts::plan::DeviceInView;
 use crate::fleet::rollouts::standing;
@@ -179,6 +180,7 @@ impl DiagnosisInput {
         };
         let mut words = language::say(&finding, language);
         if let Finding::SubscriptionRefused { filter, fault: SubscriptionFault::NotAllowed, .. } = &finding
+            && !system_topics::are_requested(filter)
             && let Some(denial) =
                 denied_topic::of_subscription(&self.catalog, &self.principal, filter, self.topics)
         {

@@ -52,3 +52,22 @@ impl LastRoute {
         self.route.upgrade()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::id::BrokerId;
+
+    #[test]
+    fn only_a_small_route_outlasts_the_cache() {
+        for (bytes, is_kept) in [(1000, true), (100_000, false)] {
+            let publisher = Principal::Broker(BrokerId::new("b"));
+            let route = Rc::new(Route::to_nodes(publisher.space(), "a", &[]));
+            let cached = PublisherRoute { publisher, labels: LabelSource::Device, route, bytes };
+            let last = LastRoute::new(&cached);
+            assert!(last.get().is_some());
+            drop(cached);
+            assert_eq!(last.get().is_some(), is_kept);
+        }
+    }
+}
