@@ -148,7 +148,7 @@ fn with_unknown_levels_open(text: &str) -> String {
 
 /// The literal prefix of a pattern, before any placeholder or wildcard. Ignores that `dt/#` also matches `dt`.
 pub(super) fn literal_prefix(pattern: &str) -> &str {
-    pattern.bytes().position(|byte| matches!(byte, b'{' | b'+' | b'#')).map_or(pattern, |end| &pattern[..end])
+    pattern.split(['{', '+', '#']).next().unwrap_or_default()
 }
 
 /// The pattern of an entry that is an exception.

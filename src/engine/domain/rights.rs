@@ -82,12 +82,16 @@ impl Rules {
 
     /// The rules that apply to a device, in order, with their positions.
     fn applying_to(&self, device: &DeviceAttributes<'_>) -> impl Iterator<Item = (usize, &Rule)> {
+        self.candidates(device).filter(|(_, rule)| rule.applies_to(device))
+    }
+
+    /// As [`Self::applying_to`], but without checking the type and the labels.
+    fn candidates(&self, device: &DeviceAttributes<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut positions: Vec<usize> =
             named.into_iter().flatten().chain([&self.general]).flatten().copied().collect();
         positions.sort_unstable();
-        let rules = positions.into_iter().map(|position| (position, &self.list[position]));
-        rules.filter(|(_, rule)| rule.applies_to(device))
+        positions.into_iter().map(|position| (position, &self.list[position]))
     }
 
     /// A pattern that `alias` would shadow completely, because every topic with that prefix resolves to the alias's
@@ -219,17 +223,25 @@ impl<'a> DeviceRights<'a> {
     /// topics.
     fn allow(&self, action: Action, topic: &str) -> bool {
         let covers = |pattern: &SmolStr| {
-            // The prefix check rules out most patterns cheaply. The slash is trimmed because `dt/#` matches `dt`.
-            topic.starts_with(literal_prefix(pattern).trim_end_matches('/'))
+            may_cover(pattern, topic)
                 && expand(pattern, &self.device).is_some_and(|pattern| levels_match(&pattern, topic))
         };
         let spares = |excepted| expand(excepted, &self.device).is_some_and(|it| !levels_match(&it, topic));
         !is_built_in(topic)
-            && self.rules.applying_to(&self.device).any(|(_, rule)| {
+            && self.rules.candidates(&self.device).any(|(_, rule)| {
                 let entries = rule.entries(action);
-                entries.iter().any(covers) && entries.iter().filter_map(|entry| exception(entry)).all(spares)
+                entries.iter().any(|pattern| may_cover(pattern, topic))
+                    && rule.applies_to(&self.device)
+                    && entries.iter().any(covers)
+                    && entries.iter().filter_map(|entry| exception(entry)).all(spares)
             })
     }
+}
+
+/// Rules out most patterns cheaply, by their text before the first wildcard or placeholder.
+fn may_cover(pattern: &str, topic: &str) -> bool {
+    let literal = pattern.bytes().take_while(|byte| !matches!(byte, b'{' | b'+' | b'#'));
+    literal.zip(topic.bytes()).all(|(own, other)| own == other)
 }
 
 /// The permission that is closest to a rejected topic or filter: the first one with the most matching leading levels.
