@@ -50,7 +50,7 @@ fn no_cost_grows_with_the_other_subscriptions_of_a_session() {
             topics: TopicOptions::default(),
         };
         let change = |catalog: &mut Catalog, added: Vec<SmolStr>, removed| {
-            let options = SubscriptionOptions { identifier: Some(7), ..QoS::AtLeastOnce.into() };
+            let options = SubscriptionOptions { retain_as_published: true, ..QoS::AtLeastOnce.into() };
             let change = ChangeSubscriptions {
                 wants_stored: vec![false; added.len()],
                 added: added.into_iter().map(|filter| (filter, options)).collect(),
@@ -70,7 +70,7 @@ fn no_cost_grows_with_the_other_subscriptions_of_a_session() {
         visits::during(|| {
             change(&mut fleet.catalog, vec![BROADCAST.into(), "$me/device/commands".into()], Vec::new());
             let route = lookup::matching_here(&space, &broadcast_topic(), false, &fleet.catalog).unwrap();
-            assert_eq!(*route.names[0].options.identifiers, [0x0b, 7]);
+            assert!(route.names[0].options.retain_as_published);
             assert_eq!(fleet.catalog.subscribed_by(session, BROADCAST, fleet.catalog.stamp()).len(), 1);
             fleet.send_command(0);
             assert!(fleet.catalog.commands_of(&DeviceId::new("d0"))[0].carrier.is_some());

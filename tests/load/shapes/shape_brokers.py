@@ -11,7 +11,7 @@ from stage import HOST, Server, Stage, installed, listens, succeed
 
 USERNAME, PASSWORD = "lab", "Passw0rdOfTheTests"
 MEMORY_LIMIT_MIB = 256
-ALL_TOPICS = {"devices": {"id": USERNAME}, "publish": ["#"], "subscribe": ["#"]}
+ALL_TOPICS = {"devices": {"type": "service"}, "publish": ["#"], "subscribe": ["#"]}
 
 
 @dataclasses.dataclass(frozen=True)

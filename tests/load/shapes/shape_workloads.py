@@ -8,7 +8,7 @@ from typing import Any
 
 import raw_mqtt
 from raw_mqtt import PINGREQ, PINGRESP, PUBLISH
-from shape_brokers import ALL_TOPICS, USERNAME, Rookery
+from shape_brokers import ALL_TOPICS, Rookery
 from shape_clients import Client, Run, ShapeError
 from stage import HOST
 
@@ -246,7 +246,7 @@ def rules(run: Run, size: int) -> None:
     """New topics, which the last of the publisher's N topic rules allows."""
     assert isinstance(run.broker, Rookery)
     others = [{"devices": {"type": "service"}, "publish": [f"area-{it}/{{id}}/#"]} for it in range(size - 1)]
-    run.broker.apply_registry(rules=[*others, ALL_TOPICS | {"devices": {"type": "service"}}])
+    run.broker.apply_registry(rules=[*others, ALL_TOPICS])
     run.subscriber("jobs/#")
     measure_publishing(run, jobs(10_000))
 
@@ -255,7 +255,7 @@ def rules(run: Run, size: int) -> None:
 def labels(run: Run, size: int) -> None:
     """New topics, which a rule allows by the last of the publisher's N labels."""
     assert isinstance(run.broker, Rookery)
-    rule = {"devices": {"id": USERNAME}, "publish": [f"{{label.key-{size - 1}}}/#"], "subscribe": ["#"]}
+    rule = {"devices": {"type": "service"}, "publish": [f"{{label.key-{size - 1}}}/#"], "subscribe": ["#"]}
     run.broker.apply_registry({f"key-{it}": "jobs" for it in range(size)}, rules=[rule])
     run.subscriber("jobs/#")
     measure_publishing(run, jobs(10_000))

@@ -124,7 +124,7 @@ impl LiveSession {
         if !packet.properties.are_sendable() {
             return self.refuse(environment, shard, slot, packet, MessageRefusal::BadProperty);
         }
-        let route = match self.route(environment, shard, packet.topic) {
+        let route = match self.route(environment, shard, packet.topic, packet.qos) {
             Ok(route) => route,
             Err(refusal) => return self.refuse(environment, shard, slot, packet, refusal.into()),
         };
@@ -221,13 +221,15 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         topic: &str,
+        qos: QoS,
     ) -> Result<Rc<Route>, PublishRefusal> {
-        if let Some(route) = self.last_route.get().filter(|route| route.is_current(topic, &self.space)) {
+        if let Some(route) = self.last_route.get().filter(|route| route.is_current(topic, qos, &self.space)) {
             return Ok(route);
         }
         let (principal, labels) = (&self.identity.principal, self.identity.credential.labels());
         let client = (labels, self.client.client_id.as_str());
-        let (route, last) = lookup::find(&environment.catalog, shard, &self.space, principal, client, topic)?;
+        let (route, last) =
+            lookup::find(&environment.catalog, shard, &self.space, principal, client, (topic, qos))?;
         self.last_route = last;
         Ok(route)
     }
@@ -327,7 +329,7 @@ impl LiveSession {
         slot: OutboxSlot,
         will: &Will,
     ) -> Option<SentWill> {
-        let Ok(route) = self.route(environment, shard, &will.topic) else {
+        let Ok(route) = self.route(environment, shard, &will.topic, will.qos) else {
             if !is_bridge_state(&will.topic) {
                 shard.handle().counters.wills_refused.add(1);
                 environment.event_log.will_refused(&self.identity.principal, &will.topic);

@@ -60,6 +60,8 @@ pub struct QueuedRoute {
     pub topic: Bytes,
     /// The queues, in the order of their partitions.
     pub copies: Vec<QueueCopy>,
+    /// Which queues `copies` has.
+    pub listed: ListedQueues,
     /// The catalog position at which `copies` was computed.
     pub stamp: Stamp,
     /// How many partitions there are.
@@ -70,6 +72,22 @@ pub struct QueuedRoute {
     pub allowance: Arc<QueueAllowance>,
     /// All other subscribers.
     pub direct: Route,
+}
+
+/// The queues that a route lists. Offline sessions can be most of a route's cost and size, and only a QoS 1 or 2 message
+/// on its publisher's node needs their queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ListedQueues {
+    OfOutputs,
+    All,
+}
+
+impl ListedQueues {
+    /// The queues that a local publish with this QoS needs.
+    #[inline]
+    pub fn needed_for(qos: QoS) -> Self {
+        if qos == QoS::AtMostOnce { Self::OfOutputs } else { Self::All }
+    }
 }
 
 impl QueuedRoute {
@@ -228,10 +246,12 @@ impl Route {
         &self.published_as
     }
 
-    /// Whether this route is for `topic` and is still valid in `space`.
+    /// Whether this route is for `topic`, lists the queues that `qos` needs, and is still valid in `space`.
     #[inline]
-    pub fn is_current(&self, topic: &str, space: &Space) -> bool {
-        &*self.published_as == topic && self.epochs == space.epochs()
+    pub fn is_current(&self, topic: &str, qos: QoS, space: &Space) -> bool {
+        &*self.published_as == topic
+            && self.epochs == space.epochs()
+            && self.queued.as_ref().is_none_or(|queued| queued.listed >= ListedQueues::needed_for(qos))
     }
 
     /// Whether a message goes through the Raft log, which stores it.

@@ -14,7 +14,8 @@ use rookery_thresholds::Threshold;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::message::publisher_route::{LastRoute, PublisherRoute};
 use crate::actors::message::route::{
-    NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets, SharedSubscriptionTarget,
+    ListedQueues, NameTargets, PacketOptions, QueuedRoute, Remote, Route, ShardTargets,
+    SharedSubscriptionTarget,
 };
 use crate::actors::shard::ShardState;
 use crate::actors::space::{Space, SpaceEpochs};
@@ -48,22 +49,24 @@ pub fn find(
     space: &Arc<Space>,
     principal: &Principal,
     (labels, client_id): (&LabelSource, &str),
-    topic: &str,
+    (topic, qos): (&str, QoS),
 ) -> Result<(Rc<Route>, LastRoute), PublishRefusal> {
     // The publisher implies the space. Routes of a deleted space fail the epoch check.
     let key = shard.routes.key((principal.id(), labels, topic));
     if let Some(cached) = shard.routes.get(key)
-        && cached.route.is_current(topic, space)
+        && cached.route.is_current(topic, qos, space)
         && (&cached.publisher, &cached.labels) == (principal, labels)
         && cached.route.client_id.as_ref().is_none_or(|needed| **needed == client_id)
     {
         return Ok((Rc::clone(&cached.route), LastRoute::new(cached)));
     }
     shard.handle().counters.route_misses.add(1);
-    let route = match compute(catalog, space, principal, labels, topic) {
+    let listed = ListedQueues::needed_for(qos);
+    let route = match compute_with(catalog, space, principal, (labels, ClientIdValue::Missing), topic, listed)
+    {
         Ok(route) => Rc::new(route),
         Err(PublishRefusal::Forbidden) => {
-            compute_for_client(catalog, space, principal, (labels, client_id), topic)?
+            compute_for_client(catalog, space, principal, (labels, client_id), topic, listed)?
         }
         Err(refusal) => return Err(refusal),
     };
@@ -87,8 +90,10 @@ fn compute_for_client(
     principal: &Principal,
     (labels, client_id): (&LabelSource, &str),
     topic: &str,
+    listed: ListedQueues,
 ) -> Result<Rc<Route>, PublishRefusal> {
-    let route = compute_with(catalog, space, principal, (labels, ClientIdValue::Sent(client_id)), topic)?;
+    let route =
+        compute_with(catalog, space, principal, (labels, ClientIdValue::Sent(client_id)), topic, listed)?;
     Ok(Rc::new(Route { client_id: Some(Box::new(client_id.into())), ..route }))
 }
 
@@ -104,7 +109,7 @@ pub fn compute(
     labels: &LabelSource,
     topic: &str,
 ) -> Result<Route, PublishRefusal> {
-    compute_with(catalog, space, principal, (labels, ClientIdValue::Missing), topic)
+    compute_with(catalog, space, principal, (labels, ClientIdValue::Missing), topic, ListedQueues::All)
 }
 
 fn compute_with(
@@ -113,13 +118,14 @@ fn compute_with(
     principal: &Principal,
     (labels, client_id): (&LabelSource, ClientIdValue<'_>),
     topic: &str,
+    listed: ListedQueues,
 ) -> Result<Route, PublishRefusal> {
     let sends_authors = catalog.supports(Feature::MESSAGE_AUTHORS);
     let (begun, retains, mailbox) = catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, &catalog.with_client(labels, client_id))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
         let mailbox = catalog.mailbox_use(&space.id, &canonical);
-        Ok::<_, PublishRefusal>((begin(space, canonical, topic, catalog), retains, mailbox))
+        Ok::<_, PublishRefusal>((begin(space, canonical, topic, listed, catalog), retains, mailbox))
     })?;
     let mut route = finish(space, topic, begun);
     route.is_logged |= mailbox.is_some();
@@ -130,9 +136,13 @@ fn compute_with(
     Ok(route)
 }
 
-/// The route of a canonical topic, for messages without RETAIN.
+/// The route of a canonical topic, for messages without RETAIN that the caller does not queue.
 pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &CatalogHandle) -> Route {
-    finish(space, published_as, catalog.read(|catalog| begin(space, topic, published_as, catalog)))
+    finish(
+        space,
+        published_as,
+        catalog.read(|catalog| begin(space, topic, published_as, ListedQueues::OfOutputs, catalog)),
+    )
 }
 
 /// The subscribers of a topic with the catalog that they belong to, for computing a route without the catalog's lock.
@@ -140,6 +150,7 @@ struct DeferredRoute {
     topic: CanonicalTopic,
     epochs: SpaceEpochs,
     found: Matches<SessionId>,
+    listed: ListedQueues,
     catalog: Catalog,
 }
 
@@ -149,6 +160,7 @@ fn begin(
     space: &Space,
     topic: CanonicalTopic,
     published_as: &str,
+    listed: ListedQueues,
     catalog: &Catalog,
 ) -> ControlFlow<Route, Box<DeferredRoute>> {
     // Read the epochs before the index, so that a concurrent change makes the route look stale rather than current.
@@ -159,10 +171,11 @@ fn begin(
             topic,
             epochs,
             found,
+            listed,
             catalog: catalog.clone(),
         }));
     }
-    ControlFlow::Break(to_subscribers((space, epochs), topic, published_as, &found, catalog))
+    ControlFlow::Break(to_subscribers((space, epochs), topic, published_as, &found, listed, catalog))
 }
 
 #[inline]
@@ -170,8 +183,8 @@ fn finish(space: &Space, published_as: &str, begun: ControlFlow<Route, Box<Defer
     match begun {
         ControlFlow::Break(route) => route,
         ControlFlow::Continue(deferred) => {
-            let DeferredRoute { topic, epochs, found, catalog } = *deferred;
-            to_subscribers((space, epochs), topic, published_as, &found, &catalog)
+            let DeferredRoute { topic, epochs, found, listed, catalog } = *deferred;
+            to_subscribers((space, epochs), topic, published_as, &found, listed, &catalog)
         }
     }
 }
@@ -216,7 +229,15 @@ pub fn matching_as_of(
     catalog: &CatalogHandle,
 ) -> Route {
     let (epochs, found, catalog) = catalog.read(|it| (space.epochs(), space.matches(topic, it), it.clone()));
-    with_queues((space, epochs), topic, topic.as_str(), &found, last_attached, &catalog)
+    with_queues(
+        (space, epochs),
+        topic,
+        topic.as_str(),
+        &found,
+        ListedQueues::OfOutputs,
+        last_attached,
+        &catalog,
+    )
 }
 
 #[inline]
@@ -225,13 +246,14 @@ fn to_subscribers(
     topic: CanonicalTopic,
     published_as: &str,
     found: &Matches<SessionId>,
+    listed: ListedQueues,
     catalog: &Catalog,
 ) -> Route {
     // Persistent sessions and shared subscriptions sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
     if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
-        return with_queues((space, epochs), &topic, published_as, found, u64::MAX, catalog);
+        return with_queues((space, epochs), &topic, published_as, found, listed, u64::MAX, catalog);
     }
     to_connections((space, epochs), topic, published_as, &found.groups, catalog)
 }
@@ -249,6 +271,7 @@ fn with_queues(
     topic: &CanonicalTopic,
     published_as: &str,
     found: &Matches<SessionId>,
+    listed: ListedQueues,
     attached_max: u64,
     catalog: &Catalog,
 ) -> Route {
@@ -263,11 +286,17 @@ fn with_queues(
         last_attached,
         ..to_online(space, topic, published_as, (&online, passes), attached_max, catalog)
     };
-    let mut copies = copies::copies(topic.as_str(), found, |session, granted, name| {
-        granted.has_extra_options().then(|| asked(catalog.session(session), name))
-    });
+    let mut copies = match listed {
+        ListedQueues::OfOutputs => Vec::new(),
+        ListedQueues::All => copies::copies(topic.as_str(), found, |session, granted, name| {
+            granted.has_extra_options().then(|| asked(catalog.session(session), name))
+        }),
+    };
+    let mut subscribers = found.groups.iter().flat_map(|group| &group.targets);
+    let omits_queues =
+        listed != ListedQueues::All && subscribers.any(|(session, granted)| is_queued(*session, *granted));
     copies::add_outputs(&mut copies, catalog.outputs_matching(&space.0.id, topic));
-    let queued = (!copies.is_empty()).then(|| {
+    let queued = (omits_queues || !copies.is_empty()).then(|| {
         let mut direct = connected(|session, granted| !is_queued(session, granted));
         // Do not downgrade to QoS 0, or the other node would also deliver directly to sessions that have queues.
         direct.remotes.iter_mut().for_each(|it| it.granted = it.granted.and(QoS::AtLeastOnce.into()));
@@ -275,6 +304,7 @@ fn with_queues(
         Box::new(QueuedRoute {
             topic,
             copies,
+            listed,
             stamp: catalog.stamp(),
             partitions: catalog.partition_count(),
             needs_client_id: catalog.outputs_read_client_id(&space.0.id),
@@ -480,63 +510,5 @@ fn options(granted: Grant, asked: &[SubscriptionOptions]) -> PacketOptions {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::actors::address::own_node::OwnNode;
-    use crate::domain::resolve::TopicOptions;
-    use crate::domain::sleeping_fleet::{self, BROADCAST, NODE, SleepingFleet, broadcast_topic, connection};
-    use crate::domain::visits;
-
-    fn indexed(fleet: &SleepingFleet) -> Space {
-        let own_node = OwnNode::default();
-        own_node.set(NODE);
-        let space = Space::new(sleeping_fleet::space(), own_node, Arc::default());
-        for session in fleet.catalog.all_persistent_sessions() {
-            let (filter, granted) = session.grants().next().unwrap();
-            let interest = resolve::granted(&session.principal, filter, TopicOptions::default()).unwrap();
-            space.change(session.id, &[], &[(interest, granted)]);
-        }
-        space
-    }
-
-    fn slots(route: &Route) -> Vec<LocalSlot> {
-        let shards = route.names.iter().flat_map(|name| &name.shards);
-        shards.flat_map(|shard| &shard.by_qos).flat_map(|(_, slots)| slots.iter().copied()).collect()
-    }
-
-    /// A broadcast looked up every offline session under the catalog's lock, on every node.
-    #[test]
-    fn a_broadcast_looks_up_no_offline_session() {
-        let awake = [LocalSlot::from(OutboxSlot::from(connection(3)))];
-        for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
-            let work = [10, LOCKED_SUBSCRIBERS_MAX.get() + 1].map(|devices| {
-                let mut fleet = SleepingFleet::new(devices as u32, qos);
-                let space = indexed(&fleet);
-                let route =
-                    |it: &Catalog| finish(&space, BROADCAST, begin(&space, broadcast_topic(), BROADCAST, it));
-                assert_eq!(route(&fleet.catalog).last_attached, 1);
-                fleet.wake(3, 0);
-                let catalog = &fleet.catalog;
-                let begun = begin(&space, broadcast_topic(), BROADCAST, catalog);
-                assert_eq!(
-                    begun.is_continue(),
-                    devices > LOCKED_SUBSCRIBERS_MAX.get(),
-                    "finished without the lock"
-                );
-
-                let (of_publisher, route) = visits::during(|| route(catalog));
-                assert_eq!((slots(&route), route.last_attached), (awake.to_vec(), catalog.applied_index()));
-                let (of_observer, stored) =
-                    visits::during(|| matching_here(&space, &route.topic, true, catalog));
-                if qos == QoS::AtMostOnce {
-                    assert!(route.queued.is_none() && slots(&stored.unwrap()) == awake);
-                } else {
-                    assert!(stored.is_none() && slots(route.without_queues()).is_empty());
-                    assert_eq!(copies::partitions_of(&route.queued.unwrap().copies, 0), 0b11);
-                }
-                (of_publisher, of_observer)
-            });
-            assert_eq!(work[0], work[1]);
-        }
-    }
-}
+#[path = "lookup_tests.rs"]
+mod tests;
