@@ -2,7 +2,7 @@
 //!
 //! All tenants share the node's proposal queue, which rejects commands when it is full or they have waited too long.
 //! So each topic space has a *window*: the bytes that its clients may have waiting for the log. A publisher that finds
-//! the window full pauses, unless it has little in flight itself. Paused publishers get their turns in order of arrival.
+//! the window full pauses, unless it has little in flight itself. Paused publishers resume in order of arrival.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -140,7 +140,7 @@ impl StorePacing {
 }
 
 impl Window {
-    /// Returns the publishers whose turn has come. They resume after each half window, and not when the window has room,
+    /// Returns the publishers whose turn has come. They resume after each half window, not when the window has room,
     /// because light publishers can keep it full.
     fn complete(&mut self, bytes: usize) -> Vec<Waiter> {
         self.bytes -= bytes;

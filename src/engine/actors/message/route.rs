@@ -74,7 +74,7 @@ pub struct QueuedRoute {
     pub direct: Route,
 }
 
-/// The queues that a route lists. Offline sessions can be most of a route's cost and size, and only a QoS 1 or 2 message
+/// The queues that a route lists. Offline sessions can be most of a route's cost, and only a QoS 1 or 2 message
 /// on its publisher's node needs their queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListedQueues {
