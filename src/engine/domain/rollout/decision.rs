@@ -66,7 +66,7 @@ pub struct DeviceObservation {
     /// When the device's judged connection was opened; `None` if no such connection is open.
     pub connected_since: Option<Timestamp>,
     pub history: ConnectionHistory,
-    /// Set only if the judged connection ended with DISCONNECT, as that of a separate updater does.
+    /// Set only if the judged connection was brief and ended with DISCONNECT, as that of a separate updater does.
     pub others: Option<OtherConnections>,
 }
 

@@ -293,3 +293,18 @@ fn other_connections_prove_health_only_after_the_updater_has_sent_disconnect() {
     assert_eq!(verdict(orderly, &[], 105), RolloutStatus::Silent);
     assert_eq!(verdict(None, &application, 2000), RolloutStatus::Silent, "the updater crashed");
 }
+
+/// A controller that restarted with DISCONNECT and never returned passed, because the device had a second connection.
+#[test]
+fn other_connections_do_not_excuse_a_program_that_was_always_connected() {
+    let spec = RolloutSpec::new(patch_spec("100%").payload, false);
+    let steady_s = 30;
+    let record = RolloutRecord { steady_s, ..RolloutRecord::new(RolloutStatus::Watching, 0, at(102), 1) };
+    let mut judged = JudgedConnections::default();
+    judged.note(&connection(1, "controller"), Some((BlamelessEnd::Orderly, at(105))), steady_s);
+    let agent = [DeviceConnection { is_subscribed: false, ..connection(0, "agent") }];
+    let monitoring = MonitoringRecord { last_online_time: Some(at(2000)), ..MonitoringRecord::default() };
+    let seen =
+        DeviceObservation { done: ConditionValue::Holds, ..judged.observe(&agent, &monitoring, steady_s) };
+    assert_eq!(decide(&spec, &record, &seen, at(APPROVAL_S), at(0)), Some(RolloutStatus::Silent));
+}

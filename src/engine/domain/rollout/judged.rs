@@ -112,7 +112,9 @@ impl JudgedConnections {
             false => monitoring.last_auth_time.filter(|_| steady_s == 0),
         };
         let has_exited = history.latest.disconnected_at > history.latest.opened_at;
-        let others = has_exited.then_some(OtherConnections {
+        // A program that was steadily connected must return. A long-connected updater that has finished looks the
+        // same as a program that the change has stopped, and pausing the rollout is the safe error.
+        let others = (has_exited && steady_s == 0).then_some(OtherConnections {
             is_any_open: !open.is_empty(),
             active_at: monitoring.last_online_time,
         });
