@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 use rustix::io::Errno;
 use tempfile::TempPath;
 
@@ -45,8 +45,8 @@ impl NewFile {
 
     /// The fallback for file systems without `O_TMPFILE`, such as NFS.
     fn with_temporary_name(path: &Path, mode: u32) -> io::Result<Self> {
-        let mut builder = tempfile::Builder::new();
-        builder.prefix("rookery-").suffix(".unfinished").permissions(Permissions::from_mode(mode));
+        let mut builder = temporary_names();
+        builder.permissions(Permissions::from_mode(mode));
         let (file, temporary) = builder.tempfile_in(parent_of(path))?.into_parts();
         Ok(Self { file, path: path.to_owned(), temporary: Some(temporary) })
     }
@@ -64,13 +64,28 @@ impl NewFile {
             drop(file);
             move_into_place(temporary, &path)?;
         } else {
-            let source = format!("{OPEN_FILES}/{}", file.as_raw_fd());
-            rustix::fs::linkat(CWD, source, CWD, &path, AtFlags::SYMLINK_FOLLOW)?;
-            // Makes the new link count durable.
-            file.sync_all()?;
+            link_into_place(&file, &path)?;
         }
         sync_parent(&path)
     }
+}
+
+fn temporary_names() -> tempfile::Builder<'static, 'static> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("rookery-").suffix(".unfinished");
+    builder
+}
+
+/// Names an unnamed file. File watchers wait for `IN_MOVED_TO` or `IN_CLOSE_WRITE`, and a link alone raises neither.
+fn link_into_place(file: &File, path: &Path) -> io::Result<()> {
+    let source = format!("{OPEN_FILES}/{}", file.as_raw_fd());
+    let link = |name: &Path| Ok(rustix::fs::linkat(CWD, &source, CWD, name, AtFlags::SYMLINK_FOLLOW)?);
+    move_into_place(temporary_names().make_in(parent_of(path), link)?.into_temp_path(), path)?;
+    // Best effort: a watcher may already have moved the file away.
+    let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    drop(rustix::fs::open(path, flags, Mode::empty()));
+    // Makes the new link count durable.
+    file.sync_all()
 }
 
 /// Whether a file in `directory` can be read while it is open for writing. Some mounted object stores cannot.
@@ -106,7 +121,6 @@ fn copy_to_new_file(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(target_os = "linux")]
 fn open_unnamed(directory: &Path, mode: u32) -> Result<File, Errno> {
-    use rustix::fs::{Mode, OFlags};
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     rustix::fs::open(directory, flags, Mode::from_raw_mode(mode)).map(File::from)
 }

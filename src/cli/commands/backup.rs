@@ -257,9 +257,9 @@ fn data(chunk: &DynamicMessage) -> Result<Vec<u8>, CliError> {
 }
 
 /// An unnamed file for plaintext, which disappears however the process ends. The system's temporary directory is often
-/// small or read-only, so the file is there only if `directory` cannot read it back.
+/// small or read-only, so the file is there only if `directory` cannot store it or read it back.
 fn scratch_file(directory: &Path) -> Result<File, CliError> {
-    let directory = match can_read_back(directory).map_err(using(directory))? {
+    let directory = match can_read_back(directory).unwrap_or(false) {
         true => directory.to_owned(),
         false => std::env::temp_dir(),
     };

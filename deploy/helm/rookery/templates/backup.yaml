@@ -20,12 +20,16 @@ spec:
       {{- end }}
       volumeMounts: {{- include "rookery.caller.mounts" . | nindent 8 }}
         - {name: backups, mountPath: /backups}
+        - {name: scratch, mountPath: /tmp}
         {{- if $backup.keySecret }}
         - {name: key, mountPath: /etc/rookery/backup, readOnly: true}
         {{- end }}
   volumes: {{- include "rookery.caller.volumes" .root | nindent 4 }}
     - name: backups
       persistentVolumeClaim: {claimName: {{ include "rookery.backupClaimName" .root }}}
+    # Holds the plaintext if the backup volume cannot read a file that is being written.
+    - name: scratch
+      emptyDir: {}
     {{- with $backup.keySecret }}
     - name: key
       secret: {secretName: {{ . }}, defaultMode: 0440}
