@@ -182,7 +182,7 @@ pub async fn lookup(
     let scope = LookupScope {
         selected: client.folder_spellings().await?,
         is_explicit: client.has_explicit_folder(),
-        confines_names: client.guards_folder(),
+        confines_names: client.guards_folder() && !client.has_empty_folder(),
         search: client.name_search,
     };
     let mut matches = match client.matching_resources(reference.text()).await? {

@@ -44,9 +44,14 @@ impl Client {
         self.guard.is_change && (self.has_explicit_folder() || self.guard.is_strict)
     }
 
+    /// Whether `--folder-id` is given but empty, which usually comes from an unset variable.
+    pub(crate) fn has_empty_folder(&self) -> bool {
+        self.given_folder.as_ref().is_some_and(|folder| folder.trim().is_empty())
+    }
+
     /// Warns if `--folder-id` is empty, or fails with `--strict-folder`.
     pub(crate) fn check_empty_folder(&self) -> Result<(), CliError> {
-        if self.given_folder.as_ref().is_some_and(|folder| folder.trim().is_empty()) {
+        if self.has_empty_folder() {
             if self.guard.is_strict {
                 return Err(CliError::EmptyFolder("--folder-id or ROOKERY_FOLDER_ID"));
             }

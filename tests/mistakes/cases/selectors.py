@@ -103,6 +103,8 @@ def empty_values(stage):
     same(stderr_of(node, "device", "update", "--id", "pump", "--labels", ""), "")
     assert "is empty" in node.run("export", "--strict-folder", "--only-folder", "", code=1)
     stage.environment["ROOKERY_FOLDER_ID"] = ""
+    # An empty folder hid the IDs that flags for names also accept.
+    node.run("device", "create", "valve", "--registry", "plant")
     assert "is empty" in node.run("--strict-folder", "device", "delete", "pump", code=1)
     same(stderr_of(node, "--strict-folder", "node", "status"), "")
 
