@@ -68,6 +68,10 @@ def from_deb(packages, directory):
     settings.write_text(settings.read_text() + "# mine\n")
     run(*installing, "--force-confold", "--install", packed)
     assert settings.read_text().endswith("# mine\n")
+    # The installation failed if the configuration file had been deleted.
+    kept = settings.rename(settings.with_suffix(".kept"))
+    run(*installing, "--install", packed)
+    kept.rename(settings)
     return directory / "usr/bin/rookery"
 
 
