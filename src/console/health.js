@@ -56,6 +56,8 @@ export function troubles(status) {
   const consequences = down.length ? [] : found;
   if (stopped) found.push({ text: stopped, isBad: true });
   else if (!leader) consequences.push({ text: t('trouble.no_leader'), isBad: true });
+  if (!nodes.some(isServing) && nodes.some(({ state }) => state === 'draining'))
+    found.push({ text: t('trouble.all_drained'), isBad: true });
   for (const { name, state, reason } of nodes) {
     const text = t('trouble.node', { node: name, state: stateText(state) }) + (reason ? `: ${reason}` : '');
     if (state === 'draining' && !reason) found.push({ text: t('trouble.draining', { node: name }) });

@@ -25,6 +25,26 @@ tests:
           - {labels: '{alertname="RookeryQueuesNeedMoreNodes", job="all-slow"}', value: 1}
           - {labels: '{alertname="RookeryQueuesNeedMoreNodes", job="full"}', value: 1}
 
+  - name: drained nodes fire an alert only if no other node serves
+    interval: 1m
+    input_series:
+      - {series: 'rookery_serving{job="all", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_draining{job="all", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_serving{job="all", instance="b"}', values: 1+0x5}
+      - {series: 'rookery_draining{job="all", instance="b"}', values: 1+0x5}
+      - {series: 'rookery_serving{job="one", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_draining{job="one", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_serving{job="one", instance="b"}', values: 1+0x5}
+      - {series: 'rookery_draining{job="one", instance="b"}', values: 0+0x5}
+      - {series: 'rookery_serving{job="upgrade", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_draining{job="upgrade", instance="a"}', values: 1+0x5}
+      - {series: 'rookery_serving{job="upgrade", instance="older"}', values: 1+0x5}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="RookeryNoNodeServing", job="all"}', value: 1}
+
   - name: the faults of a node fire their alerts
     interval: 1m
     input_series:

@@ -155,6 +155,11 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
             u64::from(environment.lease.is_valid()),
         ),
         Sample::gauge(
+            "draining",
+            "1 while a drain rejects clients",
+            u64::from(environment.gate.is_draining()),
+        ),
+        Sample::gauge(
             "fenced_since_timestamp_seconds",
             "When the node was fenced and its cluster metrics became stale; 0 while it serves",
             serving::fenced_since(&environment.lease).map_or(0, |since| since.seconds()),

@@ -1,5 +1,6 @@
 //! Lists client certificates with their subject, expiry and last use, for all owners or for one.
 
+use rookery_proto::rookery::devices::v1::CertificateSummary;
 use serde_json::json;
 use tonic::Code;
 
@@ -10,7 +11,7 @@ use crate::arguments::credential::AllCertificatesCommand;
 use crate::error::CliError;
 use crate::output::table::{CREATED_AT, Column};
 use crate::output::value::Value;
-use crate::resource::{Pages, REGISTRY, ResourceKind, entries};
+use crate::resource::{Pages, REGISTRY, ResourceKind, entries, typed};
 
 pub(super) const CREDENTIALS: &str = "rookery.devices.v1.CredentialService";
 
@@ -54,6 +55,16 @@ impl CommandContext {
             note_more(limit.limit);
         }
         Ok(())
+    }
+
+    /// Whether the owner has connected with this certificate, and with none of its others. Only a warning depends on
+    /// the result, so a failed lookup counts as false.
+    pub(super) async fn is_only_used_certificate(&mut self, id: &str, fingerprint: &str) -> bool {
+        let pages =
+            Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", json!({ "entity_id": id }));
+        let (summaries, _) = pages.take(&mut self.client, u32::MAX, PAGE_MAX).await.unwrap_or_default();
+        let summaries = summaries.iter().flat_map(typed::<CertificateSummary>);
+        summaries.filter(|it| it.last_used_time.is_some()).map(|it| it.fingerprint).eq([fingerprint])
     }
 
     /// `certificate list` of a registry, device or broker: the Yandex API's fields, plus details and last use.

@@ -69,9 +69,17 @@ impl CommandContext {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
                 // With colons, the fingerprint would exceed the API's length limit.
                 let fingerprint = fingerprint.replace(':', "").to_ascii_lowercase();
+                let was_in_use = self.is_only_used_certificate(&id, &fingerprint).await;
                 let request = json!({ kind.id_field: id, "fingerprint": fingerprint });
                 let result =
                     self.client.change(kind.service, "DeleteCertificate", request, wait.no_wait).await?;
+                if was_in_use {
+                    note(&format!(
+                        "warning: the {} last connected with this certificate and has used no other, so it may now \
+                         be locked out; to undo, add the certificate again",
+                        kind.word
+                    ));
+                }
                 print_message(self.format, &result)
             }
         }

@@ -94,9 +94,22 @@ pub(super) fn complaint(node: &Value) -> Option<String> {
     }
 }
 
+/// Whether the node accepts clients.
+pub(super) fn is_serving(node: &Value) -> bool {
+    matches!(node.text("state"), "leader" | "follower" | "learner")
+}
+
+/// A drained node is healthy only while another node serves.
+fn drained_outage(nodes: &[Value]) -> Option<String> {
+    let drained = sorted_names(nodes.iter().filter(|node| node.text("state") == "draining"));
+    (!drained.is_empty() && !nodes.iter().any(is_serving))
+        .then(|| format!("no node serves clients: run `rookery node undrain` for {}", drained.join(" or ")))
+}
+
 /// All problems that make the cluster unhealthy.
 pub(super) fn complaints(status: &Value) -> Vec<String> {
-    let mut complaints: Vec<_> = nodes(status).iter().filter_map(complaint).collect();
+    let mut complaints = Vec::from_iter(drained_outage(nodes(status)));
+    complaints.extend(nodes(status).iter().filter_map(complaint));
     complaints.extend(contradictions(nodes(status)));
     complaints.extend(total_loss(status));
     if status.text("leader").is_empty() {
@@ -234,6 +247,20 @@ mod tests {
         assert_eq!(queues(&well).as_deref(), Some(said));
         assert!(complaints(&status(r#""leaderless":3"#))[0].starts_with("no leader for 3 of 24 partitions"));
         assert!(verdict(&status(r#""full":1"#)).is_err());
+    }
+
+    /// Regression: `status` said "healthy" while every node was drained.
+    #[test]
+    fn a_drained_node_is_healthy_only_while_another_serves() {
+        let status = |state: &str| -> Value {
+            let nodes = format!(r#"[{{"name":"n1","state":"draining"}},{{"name":"n2","state":"{state}"}}]"#);
+            serde_json::from_str(&format!(r#"{{"leader":"n1","nodes":{nodes}}}"#)).unwrap()
+        };
+        assert!(verdict(&status("learner")).is_ok());
+        assert_eq!(
+            complaints(&status("draining")),
+            ["no node serves clients: run `rookery node undrain` for n1 or n2"]
+        );
     }
 
     /// Regression: `cluster status` exited with 0 although a node with a full disk rejected all changes.

@@ -166,8 +166,7 @@ impl Summary<'_> {
     }
 
     fn serving(&self) -> usize {
-        let serves = |node: &&Value| matches!(node.text("state"), "leader" | "follower" | "learner");
-        nodes(self.status).iter().filter(serves).count()
+        nodes(self.status).iter().filter(|node| health::is_serving(node)).count()
     }
 
     fn connections(&self) -> u64 {

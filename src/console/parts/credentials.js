@@ -16,11 +16,15 @@ import { newPassword } from './password.js';
 /** The section with all of them. */
 export async function credentials(kind, entity, signal) {
   const list = make('ul.rows');
+  /** The fingerprint of the certificate in use, if the owner has never connected with another. */
+  let onlyUsed = '';
   const read = async () => {
     const [{ passwords = [] }, certificates] = await Promise.all([
       get(pathOf(kind, entity.id, '/passwords'), {}, signal),
       getAll('/rookery/v1/certificates', 'certificates', { entityId: entity.id }, signal),
     ]);
+    const used = certificates.filter((each) => each.lastUsedTime);
+    onlyUsed = used.length === 1 ? used[0].fingerprint : '';
     fill(
       list,
       passwords.map((each) => row(t('password'), each.id, `/passwords/${each.id}`, each)),
@@ -37,7 +41,7 @@ export async function credentials(kind, entity, signal) {
     const remove = () =>
       ask({
         title: t('credentials.remove_title'),
-        text: t('credentials.remove_text', { name: nameOf(entity) }),
+        text: t(id === onlyUsed ? 'credentials.remove_used_text' : 'credentials.remove_text', { name: nameOf(entity) }),
         action: t('remove'),
         act: async () => {
           await change('DELETE', pathOf(kind, entity.id, rest));

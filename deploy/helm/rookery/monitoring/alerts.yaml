@@ -8,6 +8,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost its cluster and serves no client"
           action: "Ask another node: rookery cluster status. The reason column says why; /readyz of the node says the same."
+      - alert: RookeryNoNodeServing
+        # A node of a release without rookery_draining counts as not drained.
+        expr: max by (namespace, job, service) (rookery_serving * (1 - rookery_draining) or rookery_serving) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} serves clients"
+          action: "Every node is drained or fenced. Run rookery status, and end a drain with rookery node undrain."
       - alert: RookeryNodeDown
         expr: up{job=~".*rookery.*"} == 0
         for: 2m
@@ -283,7 +291,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificates of {{ $value }} devices of registry {{ $labels.registry }} expire soon or have expired"
-          action: "rookery device find --where certificate_expiring lists the devices. Renew their certificates, or disable retired devices."
+          action: "rookery device find --where certificate_expiring lists the devices. Renew only those with a low certificate_expires_in_s: the others have a new certificate and must install it. Disable retired devices."
       - alert: RookeryCertificateStale
         expr: rookery_tls_certificate_stale == 1
         for: 5m
