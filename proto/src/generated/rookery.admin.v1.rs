@@ -2101,6 +2101,9 @@ pub struct RemoveMemberRequest {
     /// The node's name or Raft ID.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
 }
 impl ::prost::Name for RemoveMemberRequest {
     const NAME: &'static str = "RemoveMemberRequest";
@@ -5357,6 +5360,9 @@ pub struct GetNodeStatusRequest {
     /// The node's name or Raft ID. Defaults to the node that receives the request.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
 }
 impl ::prost::Name for GetNodeStatusRequest {
     const NAME: &'static str = "GetNodeStatusRequest";
@@ -5450,6 +5456,9 @@ pub struct DrainNodeRequest {
     /// A progress note from the caller, which the node writes to its log.
     #[prost(string, tag = "3")]
     pub note: ::prost::alloc::string::String,
+    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    #[prost(uint64, tag = "4")]
+    pub node_id: u64,
 }
 impl ::prost::Name for DrainNodeRequest {
     const NAME: &'static str = "DrainNodeRequest";
@@ -5484,6 +5493,9 @@ pub struct UndrainNodeRequest {
     /// The node's name or Raft ID. Defaults to the node that receives the request.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
 }
 impl ::prost::Name for UndrainNodeRequest {
     const NAME: &'static str = "UndrainNodeRequest";
@@ -5520,6 +5532,9 @@ pub struct EvacuateNodeRequest {
     /// The evacuation expires after this many seconds, unless an earlier call set a later expiry. 0 means never.
     #[prost(uint32, tag = "3")]
     pub duration_s: u32,
+    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    #[prost(uint64, tag = "4")]
+    pub node_id: u64,
 }
 impl ::prost::Name for EvacuateNodeRequest {
     const NAME: &'static str = "EvacuateNodeRequest";
@@ -5537,6 +5552,9 @@ pub struct EvacuateNodeResponse {
     /// The node's name.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// The node's Raft ID; 0 before release 0.9.0.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
 }
 impl ::prost::Name for EvacuateNodeResponse {
     const NAME: &'static str = "EvacuateNodeResponse";
@@ -6376,6 +6394,9 @@ pub struct PartitionNode {
     /// The number of partitions that the node leads.
     #[prost(uint32, tag = "6")]
     pub leads: u32,
+    /// The node's Raft ID; 0 before release 0.9.0.
+    #[prost(uint64, tag = "7")]
+    pub id: u64,
 }
 impl ::prost::Name for PartitionNode {
     const NAME: &'static str = "PartitionNode";

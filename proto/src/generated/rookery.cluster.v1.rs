@@ -793,6 +793,10 @@ pub struct JoinRequest {
     pub oldest_format: u32,
     #[prost(uint32, tag = "10")]
     pub newest_format: u32,
+    /// The node has set its earlier data aside, and can still return to that data. The proof omits this field, which
+    /// releases before 0.9.0 do not know.
+    #[prost(bool, tag = "11")]
+    pub is_rejoining: bool,
 }
 impl ::prost::Name for JoinRequest {
     const NAME: &'static str = "JoinRequest";

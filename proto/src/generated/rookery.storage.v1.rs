@@ -1937,7 +1937,7 @@ pub struct OutputChange {
     /// With `put`: the number of partitions, if there are none yet.
     #[prost(uint32, tag = "5")]
     pub partitions: u32,
-    #[prost(oneof = "output_change::Change", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "output_change::Change", tags = "1, 2, 3, 4, 255")]
     pub change: ::core::option::Option<output_change::Change>,
 }
 /// Nested message and enum types in `OutputChange`.
@@ -1952,6 +1952,9 @@ pub mod output_change {
         Resume(u64),
         #[prost(fixed64, tag = "4")]
         Delete(u64),
+        /// From format 9 on.
+        #[prost(message, tag = "255")]
+        ForgetFilters(super::FinishedFilters),
     }
 }
 impl ::prost::Name for OutputChange {
@@ -1962,6 +1965,26 @@ impl ::prost::Name for OutputChange {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.OutputChange".into()
+    }
+}
+/// The removed filters that one revision of a bridge no longer has to unsubscribe from.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishedFilters {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for FinishedFilters {
+    const NAME: &'static str = "FinishedFilters";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.FinishedFilters".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.FinishedFilters".into()
     }
 }
 /// The metadata of a message in an output's queue.
@@ -3504,7 +3527,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3524,6 +3547,9 @@ pub mod command {
         LastSeen(super::LastSeenBatch),
         #[prost(message, tag = "7")]
         SetLimits(super::Limits),
+        /// From format 9 on.
+        #[prost(message, tag = "255")]
+        ChangeLimits(super::LimitChanges),
         #[prost(message, tag = "8")]
         OpenSession(super::OpenSession),
         #[prost(message, tag = "9")]
@@ -4680,6 +4706,24 @@ impl ::prost::Name for PutBroker {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.PutBroker".into()
+    }
+}
+/// Sets the limits, except for the quotas that `keys` does not name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitChanges {
+    #[prost(message, optional, tag = "1")]
+    pub limits: ::core::option::Option<Limits>,
+    #[prost(string, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for LimitChanges {
+    const NAME: &'static str = "LimitChanges";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.LimitChanges".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.LimitChanges".into()
     }
 }
 /// One PUBLISH for a session.
