@@ -64,7 +64,8 @@ pub use interface::health::DiskHealth;
 pub use interface::lease::{Lease, LeaseState, now_ns};
 pub use interface::node_names::node_name;
 pub use interface::options::{
-    FoundingVeto, LEASE_OF_NEW_CLUSTERS, LEASE_RANGE, NodeOptions, PeerOptions, SharedSecret, SyncObserver,
+    FoundingVeto, LEASE_OF_NEW_CLUSTERS, LEASE_RANGE, NodeOptions, PeerOptions, RemovalLoss, SharedSecret,
+    SyncObserver,
 };
 pub use interface::peer::{BoxFuture, ClusterMember, LinkSource, MemberRole, NoPeers, PeerService};
 pub use interface::replica::{NodeChange, Replica, RestoreError, SnapshotView};
@@ -78,7 +79,7 @@ pub use proposer::Proposer;
 pub use reader::{ReadError, StateReader};
 pub use recovery::recover::{Recovered, unsafe_new_cluster};
 pub use recovery::stopped::{MemberIdentity, StoppedNode};
-pub use storage::files::{create_directory, sync_parent, unused_path};
+pub use storage::files::{create_directory, sync_parent, unused_path, write_atomically};
 pub use storage::identity::check_unlocked;
 pub use storage::ownership::FileOwner;
 pub use storage::paced_writer::PacedWriter;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::interface::node_names::node_label;
 use crate::interface::replica::RestoreError;
 use crate::interface::status::NodeState;
 
@@ -234,19 +235,19 @@ pub enum CommandOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     /// The target or this node is not a cluster member.
-    #[error("node {node_id} is not a known member")]
+    #[error("{} is not a known member", node_label(*.node_id))]
     UnknownNode {
         /// The target's Raft ID.
         node_id: u64,
     },
     /// The node did not respond within 5 s.
-    #[error("node {node_id} did not answer in time")]
+    #[error("{} did not answer in time", node_label(*.node_id))]
     TimedOut {
         /// The target's Raft ID.
         node_id: u64,
     },
     /// The node cannot be reached.
-    #[error("node {node_id} cannot be reached: {reason}")]
+    #[error("{} cannot be reached: {reason}", node_label(*.node_id))]
     Unreachable {
         /// The target's Raft ID.
         node_id: u64,
@@ -254,7 +255,7 @@ pub enum AskError {
         reason: String,
     },
     /// The node rejected the request.
-    #[error("node {node_id} rejected the request: {reason}")]
+    #[error("{} rejected the request: {reason}", node_label(*.node_id))]
     Refused {
         /// The target's Raft ID.
         node_id: u64,

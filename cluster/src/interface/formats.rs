@@ -102,7 +102,7 @@ impl Formats {
 /// This release cannot write the cluster's data format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster writes format {cluster}, this release writes {release}: upgrade by one release at a time, never back"
+    "the cluster writes format {cluster}, this release writes {release}: upgrade by one release at a time, never back, and check cluster.hold_format"
 )]
 pub(crate) struct OtherFormat {
     cluster: u32,
@@ -182,7 +182,7 @@ mod tests {
         let formats = Formats::new(2, 3);
         assert_eq!((formats.check(0), formats.check(2), formats.check(3)), (Ok(()), Ok(()), Ok(())));
         let too_old = formats.check(4).map_err(|error| error.to_string());
-        let rule = "the cluster writes format 4, this release writes 2 to 3: upgrade by one release at a time, never back";
+        let rule = "the cluster writes format 4, this release writes 2 to 3: upgrade by one release at a time, never back, and check cluster.hold_format";
         assert_eq!(too_old, Err(rule.to_owned()));
         assert!(formats.check(1).is_err());
     }

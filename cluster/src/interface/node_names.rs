@@ -22,11 +22,11 @@ pub fn node_name(node_id: u64) -> Option<String> {
     NAMES.lock().get(&node_id).cloned()
 }
 
-/// Names a node in a sentence: `node 3 (n2)`, or `node 3` if its name is unknown.
+/// Names a node in a sentence: `n2 (ID 3)`, or `node ID 3` if its name is unknown.
 pub(crate) fn node_label(node_id: u64) -> String {
     match node_name(node_id) {
-        Some(name) => format!("node {node_id} ({name})"),
-        None => format!("node {node_id}"),
+        Some(name) => format!("{name} (ID {node_id})"),
+        None => format!("node ID {node_id}"),
     }
 }
 
@@ -44,6 +44,6 @@ mod tests {
         record(9001, "old");
         record(9001, "n2");
         record(9002, "");
-        assert_eq!(node_labels(&[9001, 9002]), "node 9001 (n2), node 9002");
+        assert_eq!(node_labels(&[9001, 9002]), "n2 (ID 9001), node ID 9002");
     }
 }

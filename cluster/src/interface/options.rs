@@ -1,5 +1,6 @@
 //! The settings of a node.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,6 +29,11 @@ pub struct NodeOptions {
     pub node_name: String,
     /// Whether a name already recorded in the membership takes precedence over `node_name`. Default `false`.
     pub keeps_name: bool,
+    /// Set if the node has put its data aside to join again: how the operator can return to that data. Such a node
+    /// takes no part in bootstrapping. Default `None`.
+    pub rejoin_advice: Option<String>,
+    /// Asked on the leader before a rejoining node replaces its old member. By default, nothing is lost.
+    pub removal_loss: RemovalLoss,
     /// The running release. Default: an empty version that writes format 1.
     pub release: Release,
     /// Peer networking settings. Default `None`: a standalone node.
@@ -66,6 +72,9 @@ pub struct NodeOptions {
 
 /// A callback that receives a duration.
 pub type SyncObserver = Arc<dyn Fn(Duration) + Send + Sync>;
+
+/// Takes the Raft IDs of one member and of all members, and describes any data that only the one member has.
+pub type RemovalLoss = Arc<dyn Fn(u64, &BTreeSet<u64>) -> Option<String> + Send + Sync>;
 
 /// Lets the application forbid bootstrapping a cluster. Holds the reason while it is forbidden.
 pub type FoundingVeto = watch::Receiver<Option<String>>;
@@ -198,6 +207,8 @@ impl NodeOptions {
             data_dir: data_dir.into(),
             node_name: "node".to_owned(),
             keeps_name: false,
+            rejoin_advice: None,
+            removal_loss: Arc::new(|_, _| None),
             release: Release::default(),
             peers: None,
             commit_interval: COMMIT_INTERVAL,

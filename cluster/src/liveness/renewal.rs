@@ -160,10 +160,10 @@ fn changes(before: &Membership, now: &Membership) -> Vec<(u64, String)> {
             (Some(old), ..) if old.name != member.name => format!("was renamed from {}", old.name),
             (Some(_), ..) => continue,
         };
-        changes.push((id, format!("node {id} ({}) {what}", member.name)));
+        changes.push((id, format!("{} (ID {id}) {what}", member.name)));
     }
     let gone = before.nodes().filter(|(id, _)| now.get_node(id).is_none());
-    changes.extend(gone.map(|(&id, member)| (id, format!("node {id} ({}) was removed", member.name))));
+    changes.extend(gone.map(|(&id, member)| (id, format!("{} (ID {id}) was removed", member.name))));
     changes
 }
 
@@ -334,9 +334,9 @@ mod tests {
         ];
         let told = entries.windows(2).flat_map(|pair| changes(&pair[0], &pair[1]));
         let expected = [
-            (2, "node 2 (n2) has joined as a learner"),
-            (2, "node 2 (n2) has become a voter"),
-            (1, "node 1 (n1) was removed"),
+            (2, "n2 (ID 2) has joined as a learner"),
+            (2, "n2 (ID 2) has become a voter"),
+            (1, "n1 (ID 1) was removed"),
         ];
         assert_eq!(told.collect::<Vec<_>>(), expected.map(|(id, text)| (id, text.to_owned())));
     }

@@ -43,6 +43,8 @@ pub(crate) struct OwnSettings {
     pub(crate) expect_voters: Option<u8>,
     /// The node takes no part in bootstrapping, and does not announce itself as a candidate.
     pub(crate) never_votes: bool,
+    /// See [`crate::NodeOptions::rejoin_advice`].
+    pub(crate) rejoin_advice: Option<String>,
     /// The configured `join` addresses.
     pub(crate) join: Vec<String>,
 }
@@ -185,6 +187,10 @@ impl DiscoveryState {
             (None, _) => {}
         }
         match self.me.expect_voters {
+            _ if self.me.rejoin_advice.is_some() => FoundingDecision::Wait(format!(
+                "no member of a cluster answers at {}, and a rejoining node never bootstraps a cluster",
+                self.me.join.join(", ")
+            )),
             None | Some(0 | 1) if self.me.join.is_empty() && !self.me.never_votes => FoundingDecision::Found,
             None | Some(0) => FoundingDecision::Wait(format!(
                 "no member of a cluster answers at {}; without expected voters this node only joins",
@@ -273,13 +279,10 @@ impl DiscoveryState {
         let differs = |info: &&(CandidateInfo, Instant)| info.0.expect_voters as usize != expected;
         self.seen.values().find(differs).map(|(other, _)| {
             let theirs = match other.expect_voters {
-                0 => "no number of".to_owned(),
-                number => number.to_string(),
+                0 => "is rejoining, or expects no number of".to_owned(),
+                number => format!("expects {number}"),
             };
-            format!(
-                "{} expects {theirs} voters, this node {expected}; the number must be the same",
-                other.label
-            )
+            format!("{} {theirs} voters, this node {expected}; the number must be the same", other.label)
         })
     }
 }
@@ -306,6 +309,7 @@ mod tests {
             instance: name.as_bytes().to_vec(),
             expect_voters,
             never_votes: false,
+            rejoin_advice: None,
             join: join.iter().map(|name| format!("{name}:8550")).collect(),
         })
     }

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use super::MembershipContext;
-use super::rules::{ChangeRefusal, MembershipSituation, Warning};
+use super::rules::{ChangeRefusal, MembershipSituation, Warning, check_rename};
 use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::command::{
     AdmitNode, CommandBatch, RemoveNode, SetFormat, SetLease, SystemChange, SystemCommand, milliseconds,
@@ -26,8 +26,8 @@ use crate::entries::nodes::Nodes;
 use crate::entries::raft::Metrics;
 use crate::entries::raft::{LogPayload, Raft, RaftMember};
 use crate::interface::formats::{FORMAT_OF_LEASES, Formats};
-use crate::interface::node_names::node_name;
-use crate::interface::options::LEASE_RANGE;
+use crate::interface::node_names::{node_label, node_name};
+use crate::interface::options::{LEASE_RANGE, RemovalLoss};
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::proposer::pause::Pause;
 use crate::storage::local_member::LocalMember;
@@ -74,6 +74,7 @@ pub(crate) struct Changer {
     pub(super) proposals: Pause,
     /// The lease length to use if the log records none.
     unrecorded_lease: Duration,
+    removal_loss: RemovalLoss,
     /// Held during a change.
     pub(super) serial: Mutex<()>,
 }
@@ -87,7 +88,7 @@ pub(super) struct Leading {
 
 impl Changer {
     /// All changes fail until the node belongs to a cluster.
-    pub(crate) fn new(context: MembershipContext) -> Changer {
+    pub(crate) fn new(context: MembershipContext, removal_loss: RemovalLoss) -> Changer {
         let MembershipContext {
             local_member,
             raft,
@@ -97,7 +98,8 @@ impl Changer {
             unrecorded_lease,
             release: _,
         } = context;
-        Changer { local_member, raft, nodes, channels, proposals, unrecorded_lease, serial: Mutex::new(()) }
+        let serial = Mutex::new(());
+        Changer { local_member, raft, nodes, channels, proposals, unrecorded_lease, removal_loss, serial }
     }
 
     /// This node's ID; 0 while it belongs to no cluster.
@@ -174,14 +176,12 @@ impl Changer {
         }
     }
 
-    /// Gives a member a new name or address.
+    /// Gives a member a new name or address. If another member has the name, changes the rest and returns an error.
     pub(crate) async fn set_address(&self, change: SetAddress) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
             let SetAddress { node_id, name, address, never_votes } = change;
-            if !leading.peers.contains_key(&node_id) {
-                return Err(ChangeRefusal::Unknown(node_id).into());
-            }
+            let known = leading.peers.get(&node_id).ok_or(ChangeRefusal::Unknown(node_id))?;
             // Members may have swapped addresses: the previous holder of this address will report its new one.
             let of_address =
                 |(other, peer): (&u64, &RaftMember)| *other != node_id && peer.address == address;
@@ -190,10 +190,14 @@ impl Changer {
                 Some(holder) => !self.channels.answers_at(holder, &address).await,
                 None => true,
             };
-            leading.refuse_taken(&name, if is_free { "" } else { &address }, Some(node_id))?;
+            if !is_free {
+                leading.refuse_taken(None, &address, Some(node_id))?;
+            }
+            let renamed = check_rename(&leading.peers, node_id, &name).map_err(ChangeError::from);
+            let name = if renamed.is_ok() { name } else { known.name.clone() };
             let peer = RaftMember { name, address, never_votes };
-            if leading.peers.get(&node_id) == Some(&peer) {
-                return Ok(());
+            if *known == peer {
+                return renamed;
             }
             tracing::info!(
                 node_id,
@@ -203,7 +207,7 @@ impl Changer {
             );
             let changed = ChangeMembers::SetNodes(BTreeMap::from([(node_id, peer)]));
             leading.raft.change_membership(changed, true).await?;
-            Ok(())
+            renamed
         })
         .await
     }
@@ -291,8 +295,8 @@ impl Changer {
                 let refused = format!("this join request was already used for node ID {node_id}");
                 return Ok(JoinResponse { refused, request_used: true, ..JoinResponse::default() });
             }
-            leading.refuse_taken(&request.name, &request.address, admitted)?;
-            let leading = self.remove_dead_members_named(leading, &request.name, admitted).await?;
+            leading.refuse_taken(Some(&request.name), &request.address, admitted)?;
+            let leading = self.remove_dead_members_named(leading, &request, admitted).await?;
             let admit = AdmitNode { request_id: request.request_id.clone(), name: request.name.clone() };
             self.system(&leading.raft, SystemChange::Admit(admit)).await?;
             let node_id = self.nodes().admitted(&request.request_id);
@@ -319,25 +323,36 @@ impl Changer {
     async fn remove_dead_members_named(
         &self,
         leading: Leading,
-        name: &str,
+        request: &JoinRequest,
         admitted: Option<u64>,
     ) -> Result<Leading, ChangeError> {
+        let name = request.name.as_str();
         let namesake = |(node_id, peer): (&u64, &RaftMember)| (peer.name == name).then_some(*node_id);
         let namesakes = leading.peers.iter().filter_map(namesake);
         let old: Vec<u64> = namesakes.filter(|node_id| Some(*node_id) != admitted).collect();
         let mut leading = leading;
         for node_id in old {
+            let label = node_label(node_id);
             if self.answers(node_id).await {
-                let reason =
-                    format!("node {node_id}, which is alive, has the name {name}; each node needs its own");
+                let reason = format!("{label}, which is alive, has the name {name}; each node needs its own");
                 return Err(ChangeError::NotAdmitted(reason));
             }
+            // A voter that has just failed is still registered. If it counted, the removal could commit when the old
+            // member returns, and leave a quorum that needs the failed voter.
+            self.drop_silent(&mut leading.situation).await;
             leading.situation.removal(node_id).map_err(|refusal| {
                 let reason = format!(
-                    "node {node_id}, which is unreachable, has the name {name} and cannot be removed: {refusal}"
+                    "{label}, which is unreachable, has the name {name} and cannot be removed: {refusal}"
                 );
                 ChangeError::NotAdmitted(reason)
             })?;
+            if request.is_rejoining
+                && let Some(loss) = (self.removal_loss)(node_id, &leading.peers.keys().copied().collect())
+            {
+                return Err(ChangeError::NotAdmitted(format!(
+                    "the old data of {label} is still needed: {loss}"
+                )));
+            }
             tracing::warn!(
                 node_id,
                 name,
@@ -488,19 +503,20 @@ impl Changer {
 
 impl Leading {
     /// Rejects a name or address that another live member uses.
-    fn refuse_taken(&self, name: &str, address: &str, own: Option<u64>) -> Result<(), ChangeError> {
+    fn refuse_taken(&self, name: Option<&str>, address: &str, own: Option<u64>) -> Result<(), ChangeError> {
         let alive =
             |node_id: &u64| *node_id == self.situation.leader || self.situation.registered.contains(node_id);
         let others = self.peers.iter().filter(|(node_id, _)| Some(**node_id) != own && alive(node_id));
         for (node_id, peer) in others {
-            let taken = if peer.name == name {
-                format!("the name {name}")
+            let taken = if name == Some(peer.name.as_str()) {
+                format!("the name {}", peer.name)
             } else if peer.address == address {
                 format!("the address {address}")
             } else {
                 continue;
             };
-            let reason = format!("node {node_id}, which is alive, has {taken}; each node needs its own");
+            let reason =
+                format!("{}, which is alive, has {taken}; each node needs its own", node_label(*node_id));
             return Err(ChangeError::NotAdmitted(reason));
         }
         Ok(())

@@ -7,6 +7,7 @@ use rookery_proto::rookery::cluster::v1::SetAddress;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::rules::check_rename;
 use super::service::Router;
 use crate::entries::raft::RaftMember;
 
@@ -19,8 +20,9 @@ const REPORT: Duration = Duration::from_secs(10);
 
 /// Runs until it is aborted or the node is removed. `me` holds the configured name and address; with `keeps_name`, the
 /// recorded name takes precedence. `wanted` is the target number of voters.
-pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wanted: usize) {
+pub(crate) async fn run(router: Router, configured: RaftMember, keeps_name: bool, wanted: usize) {
     let mut problems = LoggedProblems::default();
+    let mut is_refusal_logged = false;
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -37,11 +39,20 @@ pub(crate) async fn run(router: Router, mut me: RaftMember, keeps_name: bool, wa
         {
             problems.note("an automatic membership change failed", &error);
         }
-        let known = changer.peers().remove(&changer.node_id());
-        if let Some(known) = known.as_ref().filter(|known| keeps_name && !known.name.is_empty()) {
+        let members = changer.peers();
+        let Some(known) = members.get(&changer.node_id()) else { continue };
+        let mut me = configured.clone();
+        if keeps_name && !known.name.is_empty() {
             me.name.clone_from(&known.name);
         }
-        if known.is_some_and(|known| known != me)
+        // The leader checks this too, but a leader of release 0.8.0 hands out the name of a stopped member.
+        if let Err(error) = check_rename(&members, changer.node_id(), &me.name) {
+            if !std::mem::replace(&mut is_refusal_logged, true) {
+                tracing::warn!(%error, name = known.name, "cannot rename this node; set a unique node.name");
+            }
+            me.name.clone_from(&known.name);
+        }
+        if *known != me
             && let Err(error) = router.ask_any_member(announcement(changer.node_id(), &me)).await
         {
             problems.note("cannot update this node's name or address in the cluster", &error);

@@ -96,13 +96,16 @@ impl MembershipModule {
             OwnSettings {
                 label: me.clone(),
                 instance: proof::random(INSTANCE_BYTES),
-                expect_voters: settings.expect_voters,
+                // Candidates bootstrap only if all expect the same number, so this also stops the others.
+                expect_voters: settings.expect_voters.filter(|_| options.rejoin_advice.is_none()),
+                rejoin_advice: options.rejoin_advice.clone(),
                 never_votes: settings.never_votes,
                 join: settings.join.clone(),
             },
         );
         let release = context.release.clone();
-        let router = Router::new(Arc::new(Changer::new(context)), introducer.me().instance.clone().into());
+        let changer = Changer::new(context, Arc::clone(&options.removal_loss));
+        let router = Router::new(Arc::new(changer), introducer.me().instance.clone().into());
         introducer.set_host(Arc::new(router.clone()));
         let PeerSettings { expect_voters, voters, never_votes, .. } = *settings;
         let voters_wanted = rules::voters_wanted(expect_voters, voters);

@@ -43,7 +43,7 @@ pub(crate) async fn obtain_credentials(
     waits_for: &(dyn Fn(String) + Sync),
 ) -> Result<PeerCredentials, ClusterStartError> {
     let joining = Joining { introducer, dialer, data_dir, release };
-    let mut report = Report::default();
+    let mut report = Report { advice: introducer.me().rejoin_advice.clone(), ..Report::default() };
     loop {
         let vetoed = veto.and_then(|veto| veto.borrow().clone());
         match (introducer.discovery(|discovery| discovery.decide(Instant::now())), vetoed) {
@@ -219,6 +219,7 @@ impl Joining<'_> {
             certificate_request: certificate_request.to_vec().into(),
             version: self.release.version.clone(),
             never_votes: me.never_votes,
+            is_rejoining: me.rejoin_advice.is_some(),
             oldest_format: self.release.formats.oldest(),
             newest_format: self.release.formats.newest(),
             ..JoinRequest::default()
@@ -260,12 +261,16 @@ fn credentials(cluster_id: &str, response: JoinResponse, key: &NodeKey) -> Resul
 #[derive(Default)]
 struct Report {
     rounds: u64,
+    /// Follows every reason for waiting.
+    advice: Option<String>,
     waiting: Option<(String, Instant)>,
     problems: BTreeMap<String, String>,
 }
 
 impl Report {
     fn waiting(&mut self, reason: &str) {
+        let advised = self.advice.as_ref().map(|advice| format!("{reason}. {advice}"));
+        let reason = advised.as_deref().unwrap_or(reason);
         let now = Instant::now();
         // Waiting is normal at startup, so the first info line is delayed.
         let first = self.waiting.get_or_insert_with(|| (String::new(), now));

@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::entries::raft::RaftMember;
+use crate::interface::node_names::node_label;
+
 /// A learner that lags by more entries is not promoted, because it could not contribute to a quorum until it has caught
 /// up.
 pub(crate) const PROMOTION_LAG_MAX: u64 = 500;
@@ -29,38 +32,42 @@ pub(crate) struct MembershipSituation {
 /// The rule that a rejected change violates.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeRefusal {
-    #[error("node {0} is not a member of this cluster")]
+    #[error("{node} is not a member of this cluster", node = node_label(*.0))]
     Unknown(u64),
-    #[error("node {0} was removed; its ID is never reused")]
+    #[error("{node} was removed; its ID is never reused", node = node_label(*.0))]
     Removed(u64),
-    #[error("node {0} is the last voter; a cluster needs one")]
+    #[error("{node} is the last voter; a cluster needs one", node = node_label(*.0))]
     LastVoter(u64),
-    #[error("node {0} is the leader; transfer leadership to another voter first")]
+    #[error("{node} is the leader; transfer leadership to another voter first", node = node_label(*.0))]
     Leader(u64),
     #[error(
-        "without node {node_id} only {healthy} of {voters} voters would be reachable, and {needed} must be; \
-         bring nodes back or add voters first"
+        "without {node} only {healthy} of {voters} voters would be reachable, and {needed} must be; \
+         bring nodes back or add voters first",
+        node = node_label(*.node_id)
     )]
     QuorumWouldBeLost { node_id: u64, healthy: usize, voters: usize, needed: usize },
     #[error("only {healthy} of {voters} voters are reachable, and a change needs {needed}")]
     NoQuorum { healthy: usize, voters: usize, needed: usize },
-    #[error("node {0} is a voter already; only a learner can be promoted")]
+    #[error("{node} is a voter already; only a learner can be promoted", node = node_label(*.0))]
     NotLearner(u64),
-    #[error("node {0} is a learner; only a voter can lead")]
+    #[error("{node} is a learner; only a voter can lead", node = node_label(*.0))]
     NotVoter(u64),
-    #[error("node {0} does not serve at present; it must be reachable and have registered")]
+    #[error("{node} does not serve at present; it must be reachable and have registered", node = node_label(*.0))]
     NotRegistered(u64),
     #[error(
-        "node {node_id} lacks {lag} log entries, at most {PROMOTION_LAG_MAX} are allowed; \
-         wait until it has caught up"
+        "{node} lacks {lag} log entries, at most {PROMOTION_LAG_MAX} are allowed; \
+         wait until it has caught up",
+        node = node_label(*.node_id)
     )]
     LagTooLarge { node_id: u64, lag: u64 },
-    #[error("the leader does not know the log position of node {0}; wait until it has caught up")]
+    #[error("the leader does not know the log position of {node}; wait until it has caught up", node = node_label(*.0))]
     LagUnknown(u64),
-    #[error("node {0} was started with cluster.vote = false; it stays a learner")]
+    #[error("{node} was started with cluster.vote = false; it stays a learner", node = node_label(*.0))]
     NeverVotes(u64),
     #[error("there are {VOTERS_MAX} voters already, which is the maximum")]
     EnoughVoters,
+    #[error("the name {name} belongs to the member with ID {holder}, so this node keeps its name")]
+    NameTaken { name: String, holder: u64 },
 }
 
 /// A warning for the operator about an allowed change.
@@ -73,6 +80,21 @@ pub(crate) enum Warning {
 /// The smallest majority of `voters` nodes.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
+}
+
+/// Rejects a new name that another member has, even a stopped one. Members that already share a name may keep it.
+pub(crate) fn check_rename(
+    members: &BTreeMap<u64, RaftMember>,
+    node_id: u64,
+    name: &str,
+) -> Result<(), ChangeRefusal> {
+    if members.get(&node_id).is_some_and(|own| own.name == name) {
+        return Ok(());
+    }
+    match members.iter().find(|(_, member)| member.name == name) {
+        Some((&holder, _)) => Err(ChangeRefusal::NameTaken { name: name.to_owned(), holder }),
+        None => Ok(()),
+    }
 }
 
 impl MembershipSituation {
@@ -215,6 +237,19 @@ mod tests {
             lag,
             ..MembershipSituation::default()
         }
+    }
+
+    #[test]
+    fn a_shared_name_can_be_kept_but_not_taken() {
+        let member =
+            |name: &str| RaftMember { name: name.to_owned(), address: String::new(), never_votes: false };
+        let members = BTreeMap::from([(1, member("a")), (2, member("a")), (3, member("b"))]);
+        assert_eq!(check_rename(&members, 2, "a"), Ok(()));
+        assert_eq!(check_rename(&members, 2, "c"), Ok(()));
+        assert_eq!(
+            check_rename(&members, 2, "b"),
+            Err(ChangeRefusal::NameTaken { name: "b".to_owned(), holder: 3 })
+        );
     }
 
     #[test]

@@ -55,6 +55,7 @@ impl Peer {
     ) -> Peer {
         let address = listener.local_addr().unwrap();
         let me = OwnSettings {
+            rejoin_advice: None,
             label: Label { name: name.to_owned(), address: address.to_string() },
             instance: random(16),
             expect_voters: expect,

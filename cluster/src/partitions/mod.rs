@@ -72,4 +72,4 @@ pub use owner::{
 pub use records::{MachineRecords, RecordChanges};
 pub use salvage::{MachineRemains, SalvageMachine, SalvagedCommand};
 pub use storage_metrics::StorageMetrics;
-pub use system::pending_compaction_bytes;
+pub use system::{pending_compaction_bytes, stored_replica_count};

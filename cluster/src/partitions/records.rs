@@ -144,7 +144,7 @@ pub(super) fn disk_bytes(tree: &dyn Tree, prefix: u64) -> io::Result<u64> {
     tree.range_disk_bytes(&from, &to)
 }
 
-fn own_key(kind: u8, rest: &[&[u8]]) -> Vec<u8> {
+pub(super) fn own_key(kind: u8, rest: &[&[u8]]) -> Vec<u8> {
     let mut key = METADATA_PREFIX.to_be_bytes().to_vec();
     key.push(kind);
     rest.iter().for_each(|part| key.extend_from_slice(part));

@@ -43,7 +43,7 @@ impl MemberIdentity {
 
 impl std::fmt::Display for MemberIdentity {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "node {} of cluster {}", self.node_id, self.cluster_id)
+        write!(formatter, "node ID {} of cluster {}", self.node_id, self.cluster_id)
     }
 }
 

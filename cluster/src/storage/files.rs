@@ -11,7 +11,10 @@ use rustix::io::Errno;
 use crate::interface::error::ClusterStartError;
 
 /// Writes `bytes` to a temporary file next to `path`, syncs, renames, syncs the directory.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+///
+/// # Errors
+/// If the file cannot be written or synced.
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary)?;
     file.write_all(bytes)?;

@@ -30,7 +30,7 @@ pub(crate) enum ChannelError {
     #[error("this node has no certificate of a cluster")]
     NoIdentity,
     /// The membership does not name the node.
-    #[error("node {0} is not a member")]
+    #[error("node ID {0} is not a member")]
     UnknownNode(u64),
 }
 

@@ -181,7 +181,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
     let refused = peers[2].node.promote(4).await.unwrap_err();
     assert!(refused.to_string().contains("a voter already"), "{refused}");
     let refused = peers[2].node.promote(9).await.unwrap_err();
-    assert!(refused.to_string().contains("node 9 is not a member"), "{refused}");
+    assert!(refused.to_string().contains("node ID 9 is not a member"), "{refused}");
 
     // Replay the fourth node's join request from an empty directory. Its Raft ID has been used and must not be
     // reissued.
@@ -201,7 +201,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
         peer.has_roles(&[1, 2, 3], &[]).await;
     }
     let refused = peers[1].node.remove(4).await.unwrap_err();
-    assert!(refused.to_string().contains("node 4 was removed"), "{refused}");
+    assert!(refused.to_string().contains("(ID 4) was removed"), "{refused}");
     // The removed node restarts with its data, learns of its removal from its peers, and cannot write.
     let again = start("d", dir.path(), listener().0, &[], None).await;
     assert_eq!(again.id(), 4);

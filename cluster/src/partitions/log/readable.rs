@@ -73,6 +73,11 @@ impl<'a> ReadableLog<'a> {
         self.damage.push(damaged_file(&self.files.path_of(segment), problem));
     }
 
+    /// The replicas that have readable entries.
+    pub(in crate::partitions) fn replicas(&self) -> impl Iterator<Item = u64> {
+        self.replicas.iter().filter(|(_, entries)| !entries.is_empty()).map(|(replica, _)| *replica)
+    }
+
     /// The indices of a replica's readable entries, in order.
     pub(in crate::partitions) fn indices(&self, replica: u64) -> Vec<u64> {
         self.replicas.get(&replica).into_iter().flat_map(BTreeMap::keys).copied().collect()

@@ -1,5 +1,6 @@
 //! The directory `queues`, and how a damaged one is replaced.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -7,6 +8,8 @@ use std::{fs, io};
 use super::budget::SpaceBudget;
 use super::tree::{self, LsmTree};
 use crate::partitions::environment::{SalvageSource, SegmentFiles, Tree};
+use crate::partitions::log::ReadableLog;
+use crate::partitions::records::{REPLICA, own_key};
 use crate::storage::files::{file_error, sync_parent};
 use crate::storage::lsm_files;
 use crate::storage::segments::SegmentDirectory;
@@ -33,6 +36,27 @@ pub fn pending_compaction_bytes(data_dir: &Path) -> io::Result<u64> {
     };
     // A running node may replace the manifest while it is read.
     read().or_else(|_replaced| read())
+}
+
+/// Counts the replicas in the files of a stopped node. This is an upper bound, because the log can still have entries
+/// of replicas that recently moved away. Only reads.
+///
+/// # Errors
+/// If the node has queue files, and they cannot be read.
+pub fn stored_replica_count(data_dir: &Path) -> io::Result<usize> {
+    let directory = data_dir.join(IN_USE);
+    let mut replicas = BTreeSet::new();
+    if directory.join(LOG).try_exists()? {
+        let segments = SegmentDirectory::new(directory.join(LOG));
+        replicas.extend(ReadableLog::scan(&segments)?.replicas());
+    }
+    if lsm_files::exists(&directory.join(TREE))? {
+        let prefix = own_key(REPLICA, &[]);
+        let keys = tree::readable_keys(&directory.join(TREE), &own_key(REPLICA + 1, &[]))?;
+        let ids = keys.iter().filter(|key| key.starts_with(&prefix)).filter_map(|key| key.last_chunk());
+        replicas.extend(ids.map(|id| u64::from_be_bytes(*id)));
+    }
+    Ok(replicas.len())
 }
 
 pub(super) struct QueueFiles {

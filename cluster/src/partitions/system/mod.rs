@@ -19,7 +19,7 @@ use rookery_proto::rookery::cluster::v1::PartitionFrame;
 
 use self::budget::SpaceBudget;
 use self::directory::QueueFiles;
-pub use self::directory::pending_compaction_bytes;
+pub use self::directory::{pending_compaction_bytes, stored_replica_count};
 pub(crate) use self::streams::{FrameStreams, service};
 use super::environment::{PartitionEnvironment, QueueSpace, SalvageSource, SegmentFiles, Tree};
 use super::handle::PartitionInbox;

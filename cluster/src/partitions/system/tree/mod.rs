@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use self::compaction::CompactionProgress;
 use self::errors::TreeErrors;
 pub(super) use self::levels::pending_compaction_bytes;
-pub(super) use self::readable::copy_readable;
+pub(super) use self::readable::{copy_readable, readable_keys};
 use super::budget::SpaceBudget;
 use crate::partitions::environment::{Scan, Tree, TreeWrite};
 use crate::storage::lsm_files::{self, TableFile};

@@ -66,6 +66,23 @@ pub(in crate::partitions::system) fn copy_readable(source: &Path, target: &LsmTr
     Ok(is_intact)
 }
 
+/// The readable keys below `end`, without opening the tree, which would change its files.
+pub(in crate::partitions::system) fn readable_keys(source: &Path, end: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    let tables = lsm_files::read_manifest(source)?.into_iter();
+    let tables = tables.map(|table| ReadableItems { path: table.path, offset: 0, items: Vec::new() });
+    let mut keys = Vec::new();
+    for item in live_items::newest_of_each_key(tables.collect()) {
+        let item = item.map_err(io::Error::other)?;
+        if *item.key.user_key >= *end {
+            break;
+        }
+        if !item.is_tombstone() {
+            keys.push(item.key.user_key.to_vec());
+        }
+    }
+    Ok(keys)
+}
+
 /// The items in the valid data blocks of one table. The file is opened for each block, as a tree can have thousands.
 struct ReadableItems {
     path: PathBuf,
