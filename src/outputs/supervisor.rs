@@ -74,7 +74,12 @@ impl Supervisor {
         self.outputs.retain(|id, _| catalog.output_of_queue(*id).is_some());
         health.retain(|id, _| catalog.output_of_queue(*id).is_some());
         for output in catalog.outputs() {
-            if self.outputs.get(&output.id).is_none_or(|known| known.output != *output) {
+            // A bridge that has only finished with a removed filter keeps its connection.
+            let has_same_settings =
+                |it: &Output| (it.revision, it.is_paused) == (output.revision, output.is_paused);
+            if let Some(known) = self.outputs.get_mut(&output.id).filter(|it| has_same_settings(&it.output)) {
+                known.output = Arc::clone(output);
+            } else {
                 let keys = serde_json::from_str(&output.definition).unwrap_or_default();
                 let is_bridge = target_of(&keys).is_some_and(|(name, _)| name == "mqtt");
                 let runner = self.outputs.remove(&output.id).and_then(|known| known.runner);

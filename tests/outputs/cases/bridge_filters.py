@@ -47,7 +47,7 @@ def widened_filter(stage, mosquitto):
 
     # A filter that returns is no longer a removed one.
     site.bridge(mosquitto.output(receive=["plant/down/#"]))
-    until(lambda: mosquitto.log.read_text().count("site/plant/+/#") >= 2, "the bridge unsubscribes again")
+    until(lambda: "site/plant/#" in mosquitto.log.read_text(), "the bridge unsubscribes again")
     local.received.clear()
     check_arrives_once(remote, local)
     same(mosquitto.log.read_text().count("site/plant/down/#"), 1)
@@ -82,11 +82,17 @@ class StrictBroker(Proxy):
 
 
 def remote_that_rejects_unsubscribe(stage, mosquitto):
+    """The bridge tried every filter three times, and again after each restart."""
     site, proxy = Namespace(Node(stage).up(), "site"), StrictBroker(stage, mosquitto.plain)
-    for wanted in ("typo/#", "plant/#"):
-        site.bridge(mosquitto.output(receive=[wanted], url=f"mqtt://{HOST}:{proxy.port}", tls=False))
+    for wanted in (["typo/#", "trial/#"], ["plant/#"]):
+        site.bridge(mosquitto.output(receive=wanted, url=f"mqtt://{HOST}:{proxy.port}", tls=False))
     until(lambda: proxy.closed == 3, "the bridge tries three times")
-    local = site.connect().subscribe("plant/#")
-    until_subscribed(mosquitto.centre, local, "site/plant/knock")
-    check_arrives_once(mosquitto.centre, local)
-    same(proxy.closed, 3)
+    for restarts in False, True:
+        if restarts:
+            site.node.stop()
+            site.node.up()
+        local = site.connect().subscribe("plant/#")
+        until_subscribed(mosquitto.centre, local, "site/plant/knock")
+        check_arrives_once(mosquitto.centre, local)
+        same(proxy.closed, 3)
+    assert "closes the connection at UNSUBSCRIBE" in site.node.log.read_text()

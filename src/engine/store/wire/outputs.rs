@@ -91,6 +91,10 @@ pub(super) fn output_change_to_wire(change: &OutputChange) -> pb::OutputChange {
         OutputChange::Pause(id, true) => (Change::Pause(id.0), 0),
         OutputChange::Pause(id, false) => (Change::Resume(id.0), 0),
         OutputChange::Delete(id) => (Change::Delete(id.0), 0),
+        OutputChange::ForgetFilters { id, revision, filters } => {
+            let filters = filters.iter().map(ToString::to_string).collect();
+            (Change::ForgetFilters(pb::FinishedFilters { id: id.0, revision: *revision, filters }), 0)
+        }
     };
     pb::OutputChange { change: Some(change), partitions: partitions.into() }
 }
@@ -104,6 +108,10 @@ pub(super) fn output_change_from_wire(change: pb::OutputChange) -> Result<Output
         Change::Pause(id) => OutputChange::Pause(QueueId(id), true),
         Change::Resume(id) => OutputChange::Pause(QueueId(id), false),
         Change::Delete(id) => OutputChange::Delete(QueueId(id)),
+        Change::ForgetFilters(pb::FinishedFilters { id, revision, filters }) => {
+            let filters = filters.into_iter().map(Into::into).collect();
+            OutputChange::ForgetFilters { id: QueueId(id), revision, filters }
+        }
     })
 }
 

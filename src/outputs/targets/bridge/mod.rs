@@ -82,11 +82,19 @@ impl BridgeTarget {
         }
     }
 
-    /// A bridge with `receive` filters stays connected. Other bridges connect when they have a batch to send.
     async fn keep_connected(&self) {
+        let LocalSide { host, output, .. } = &self.local;
+        let (finished, to_store) = tokio::sync::watch::channel(Vec::new());
+        tokio::join!(
+            self.reconnect_forever(RemovedFilters::new(&output.removed_filters, finished)),
+            removed::store_finished(&host.environment.catalog, output, to_store),
+        );
+    }
+
+    /// A bridge with `receive` filters stays connected. Other bridges connect when they have a batch to send.
+    async fn reconnect_forever(&self, mut removed: RemovedFilters) {
         let (receives, mut waiting) = (!self.login.keys.receive.is_empty(), self.waiting.lock().await);
         let (mut backoff, mut pause, mut trouble) = (RECONNECT, Duration::ZERO, None);
-        let mut removed = RemovedFilters::new(&self.local.output.removed_filters);
         loop {
             let mut batch = tokio::select! {
                 batch = waiting.recv() => batch.filter(|batch| !batch.reply.is_closed()),
@@ -128,7 +136,7 @@ impl BridgeTarget {
         let mut pings =
             interval_at((clock::monotonic() + link.remote.keep_alive / 2).into(), link.remote.keep_alive / 2);
         pings.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        removed.note_connected();
+        removed.note_connected(&self.local.output);
         loop {
             batch.iter_mut().for_each(|batch| batch.write(link));
             batch.take_if(|batch| batch.is_over()).into_iter().for_each(|batch| batch.finish(None));

@@ -22,6 +22,9 @@ pub enum OutputChange {
     Pause(QueueId, bool),
     /// Deletes an output and its queued messages.
     Delete(QueueId),
+    /// Deletes entries of [`Output::removed_filters`]. A later revision may have subscribed to them again, so the
+    /// change applies only to `revision`.
+    ForgetFilters { id: QueueId, revision: u64, filters: Vec<SmolStr> },
 }
 
 /// All outputs of the cluster.

@@ -139,6 +139,15 @@ impl Catalog {
                 self.outputs.insert(Arc::new(Output { is_paused, ..Output::clone(&output) }));
                 output
             }
+            OutputChange::ForgetFilters { id, revision, filters } => {
+                let mut output = known(id)?;
+                if output.revision != revision {
+                    return Ok(());
+                }
+                Arc::make_mut(&mut output).removed_filters.retain(|filter| !filters.contains(filter));
+                self.outputs.insert(Arc::clone(&output));
+                output
+            }
             OutputChange::Delete(id) => {
                 let output = known(id)?;
                 self.outputs.by_name.remove(&(output.space.clone(), output.name.clone()));
