@@ -64,6 +64,7 @@ use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::net::tls::TlsSetupError;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::connection_log::ConnectionLog;
+use rookery_engine::store::rejoin::PendingRejoin;
 use rookery_engine::store::{
     self, Formats, FoundingVeto, NodeStatus, OpenError, PeerOptions, Release, StoreError,
 };
@@ -123,6 +124,14 @@ pub enum NodeStartError {
         "this node is marked to rejoin its cluster (rookery node rejoin), so it needs --join; to keep its data instead, delete the file `rejoin` in the data directory"
     )]
     RejoinNowhere,
+    /// The same, after the node has set its data aside.
+    #[error(
+        "this node is rejoining its cluster, so it needs --join. {way_back}. To found an empty cluster instead, delete the file `rejoining` in the data directory"
+    )]
+    RejoinUnfinished {
+        /// How to return to the old data.
+        way_back: String,
+    },
     /// A file operation failed, or a thread cannot be started.
     #[error("{what}: {error}")]
     System {
@@ -172,7 +181,7 @@ pub async fn start(
 ) -> Result<RunningNode, NodeStartError> {
     let release = &setup::release::held(release, config)?;
     let data_dir = &config.node.data_dir;
-    first_start::rejoin(data_dir, &config.cluster)?;
+    let rejoin = setup::rejoin::begin(data_dir, &config.cluster)?;
     first_start::prepare_data_dir(data_dir)?;
     setup::departure::settle(data_dir, !config.cluster.founds_alone()).await?;
     let origin = first_start::NodeOrigin::of(config)?;
@@ -194,13 +203,16 @@ pub async fn start(
 
     let peer_options = peers::options(config, veto, &service)?;
     preflight::check(config, origin.is_member)?;
-    let opening = store::open(
-        store_options(config, release, &origin, peer_options),
-        Arc::new(observer),
-        effects,
-        Arc::<Peers>::clone(&peers),
-    );
-    let store = Arc::new(on(&service, "storage task", opening).await??);
+    let mut options = store_options(config, release, &origin, peer_options);
+    options.node.rejoin_advice = rejoin.as_ref().filter(|it| it.is_waiting).map(PendingRejoin::way_back);
+    let opening = store::open(options, Arc::new(observer), effects, Arc::<Peers>::clone(&peers));
+    let opened = on(&service, "storage task", opening).await?;
+    let store = Arc::new(opened.map_err(|error| error.with_held_format(config.cluster.hold_format))?);
+    if let Some(rejoin) = rejoin {
+        service.spawn(
+            task::optional("rejoin", setup::rejoin::finish_when_joined(Arc::clone(&store), rejoin)).boxed(),
+        );
+    }
     forwarding.connect(store.links());
     learn_own_node(foundation.own_node.clone(), store.status(), &service);
     foundation.start_queues(&store, &subscriptions)?;
@@ -305,6 +317,7 @@ fn store_options(
     let mut options = store::StoreOptions::new(path, name);
     options.node.keeps_name = keeps_name;
     options.limits = config.quotas.clone();
+    options.quota_keys.clone_from(&config.quota_keys);
     options.storage = config.queues.storage.clone();
     options.queue_reserve_bytes = config.queues.disk_reserve_bytes;
     options.move_bytes_per_second = config.queues.move_bytes_per_second;

@@ -27,7 +27,7 @@ pub use confinement::Confinement;
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
 use rookery_engine::domain::placement::StorageSettings;
-use rookery_engine::domain::quota::CatalogLimits;
+use rookery_engine::domain::quota::{CatalogLimits, QuotaKeys};
 pub use settings::Limits;
 
 /// One configuration error.
@@ -90,6 +90,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// Catalog limits. They are replicated, so that every node enforces the same values.
     pub quotas: CatalogLimits,
+    /// The quotas that are set explicitly, even if to their defaults.
+    pub quota_keys: QuotaKeys,
     pub queues: QueueConfig,
     pub outputs: OutputConfig,
     pub log: Log,

@@ -90,6 +90,7 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
         }
     }
     let mut raw = Raw::deserialize(&tree).expect("each key was checked");
+    raw.quota_keys = tree["quotas"].as_object().into_iter().flatten().map(|(key, _)| key.clone()).collect();
     // A limit that an operator has set for all clients also holds for backends.
     let is_given = |key: &str| !tree["limits"][key].is_null();
     if is_given("subscriptions_max") && !is_given("backend_subscriptions_max") {

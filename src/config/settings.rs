@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rookery_engine::domain::placement::{PARTITIONS, PARTITIONS_MAX, StorageSettings};
-use rookery_engine::domain::quota::CatalogLimits;
+use rookery_engine::domain::quota::{CatalogLimits, QuotaKeys};
 use rookery_engine::domain::rate::Rate;
 use serde::{Deserialize, Serialize};
 
@@ -327,6 +327,9 @@ pub struct Raw {
     pub security: RawSecurity,
     pub limits: Limits,
     pub quotas: RawQuotas,
+    /// The keys of `quotas` that a source has given.
+    #[serde(skip)]
+    pub quota_keys: QuotaKeys,
     pub queues: RawQueues,
     pub outputs: RawOutputs,
     pub cluster: RawCluster,

@@ -438,3 +438,10 @@ fn a_node_stores_if_it_may_vote_unless_it_says_otherwise() {
     let problems = storage("queues.replicas = 4\nqueues.zone = 'a b'").expect_err("two mistakes").0;
     assert_eq!(problems.iter().map(|it| &it.key).collect::<Vec<_>>(), ["queues.replicas", "queues.zone"]);
 }
+
+/// Every starting node would reset a quota that the catalog does not know by its key.
+#[test]
+fn the_catalog_knows_every_quota_key() {
+    let quotas = serde_json::to_value(settings::RawQuotas::default()).unwrap();
+    assert_eq!(quotas.as_object().unwrap().keys().cloned().collect::<QuotaKeys>(), CatalogLimits::all_keys());
+}

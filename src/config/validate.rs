@@ -40,6 +40,7 @@ pub fn validate(raw: &Raw) -> Result<Config, Problems> {
         security: found.security(raw),
         limits: found.limits(&raw.limits),
         quotas: quotas(&raw.quotas),
+        quota_keys: raw.quota_keys.clone(),
         queues: found.queues(raw),
         outputs: OutputConfig {
             allow_networks: found.networks("outputs.allow_networks", &raw.outputs.allow_networks),

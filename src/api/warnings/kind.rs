@@ -21,6 +21,9 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::LIMIT_REACHED,
     &WarningKind::CERTIFICATES_EXPIRING,
     &WarningKind::QUOTA_NEARLY_FULL,
+    &WarningKind::RENAME_REFUSED,
+    &WarningKind::DUPLICATE_NODE_NAME,
+    &WarningKind::QUOTAS_DIFFER,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
     &WarningKind::SILENCE_UNCHECKED,
@@ -53,11 +56,11 @@ impl WarningKind {
         code: "certificates_expiring",
         english: [
             "Expiring device certificates",
-            "List the devices with `rookery device find --where certificate_expiring`. Renew their certificates, or disable retired devices.",
+            "Run `rookery device find --where certificate_expiring`. Renew if certificate_expires_in_s is low; otherwise install the new certificate.",
         ],
         russian: [
             "Истекающие сертификаты устройств",
-            "Найдите устройства командой `rookery device find --where certificate_expiring`. Обновите их сертификаты или отключите списанные устройства.",
+            "Выполните `rookery device find --where certificate_expiring`. Если certificate_expires_in_s мало, выпустите новый сертификат, иначе установите уже выпущенный.",
         ],
     };
 
@@ -126,6 +129,45 @@ impl WarningKind {
         russian: [
             "Квота почти исчерпана",
             "Найдите крупнейших потребителей командой `rookery usage`, затем освободите место или увеличьте квоту.",
+        ],
+    };
+
+    /// A node is configured with another member's name.
+    pub const RENAME_REFUSED: Self = Self {
+        code: "rename_refused",
+        english: [
+            "Node rename refused",
+            "Set a unique node.name and restart the node. To swap two names, use a third name in between.",
+        ],
+        russian: [
+            "Переименование узла отклонено",
+            "Задайте уникальное node.name и перезапустите узел. Чтобы обменять два имени, используйте третье.",
+        ],
+    };
+
+    /// Members share a name, which earlier releases allowed. This is a notice.
+    pub const DUPLICATE_NODE_NAME: Self = Self {
+        code: "duplicate_node_name",
+        english: [
+            "Nodes with the same name",
+            "Set a unique node.name on each of these nodes and restart it. Until then, select them by ID.",
+        ],
+        russian: [
+            "Узлы с одинаковым именем",
+            "Задайте каждому узлу уникальное node.name и перезапустите его. До этого выбирайте узлы по ID.",
+        ],
+    };
+
+    /// A node's configuration has other quotas than the cluster. This is a notice.
+    pub const QUOTAS_DIFFER: Self = Self {
+        code: "quotas_differ",
+        english: [
+            "Configured quotas differ",
+            "The cluster's value applies. Give all nodes the same [quotas] section, and restart those that you change.",
+        ],
+        russian: [
+            "Настроенные квоты различаются",
+            "Действует значение кластера. Задайте всем узлам одинаковый раздел [quotas] и перезапустите изменённые.",
         ],
     };
 

@@ -225,10 +225,10 @@ impl NodeAnswers {
             question::Question::Sessions(asked) => answer::Answer::Backlogs(self.sessions(asked.ids).await?),
             question::Question::Warnings(query) => {
                 let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
-                let environment = Arc::clone(&self.environment);
+                let (environment, store) = (Arc::clone(&self.environment), Arc::clone(&self.store));
                 let identities = Arc::clone(&self.conditions.identities);
                 let collecting = tokio::task::spawn_blocking(move || {
-                    warnings::collect(&environment, &identities, &query, &backlogs)
+                    warnings::collect(&environment, &store, &identities, &query, &backlogs)
                 });
                 answer::Answer::Warnings(collecting.await.map_err(unavailable)?)
             }

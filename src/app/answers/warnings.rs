@@ -1,6 +1,7 @@
 //! The warnings that only this node knows about.
 
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::store::Store;
 use rookery_identity::Identities;
 use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
@@ -13,6 +14,7 @@ use crate::diagnosis::language::Language;
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
 pub fn collect(
     environment: &Environment,
+    store: &Store,
     identities: &Identities,
     query: &AskWarnings,
     backlogs: &[Backlog],
@@ -27,7 +29,30 @@ pub fn collect(
     dropped::add_publishes(&mut notices, &catalog, &environment.event_log.dropped_publishes);
     dropped::add_deliveries(&mut notices, &catalog, &environment.event_log.dropped_deliveries);
     dropped::add_unstored(&mut notices, &catalog, &environment.spaces);
+    name_conflicts(store, &mut warnings, &mut notices);
+    if *store.limits_tried().borrow() {
+        for (key, own, cluster) in store.configured_limits().differences(catalog.limits()) {
+            let detail = format!("quotas.{key} is {own} on this node and {cluster} in the cluster");
+            notices.add(&WarningKind::QUOTAS_DIFFER, Affected::Cluster, 0, &detail);
+        }
+    }
     NodeWarnings { warnings: warnings.finish(Language::English), notices: notices.finish(Language::English) }
+}
+
+fn name_conflicts(store: &Store, warnings: &mut WarningSet<'_>, notices: &mut WarningSet<'_>) {
+    let own_id = store.status().borrow().node_id;
+    let members = store.members().borrow().clone();
+    let Some(own) = members.iter().find(|member| member.node_id == own_id) else { return };
+    for other in members.iter().filter(|member| member.node_id != own_id) {
+        let holder = format!("ID {} at {}", other.node_id, other.address);
+        if other.name == own.name {
+            let detail = format!("ID {own_id} at {} has the same name as {holder}", own.address);
+            notices.add(&WarningKind::DUPLICATE_NODE_NAME, Affected::Cluster, 0, &detail);
+        } else if store.configured_name() == Some(other.name.as_str()) {
+            let detail = format!("the configured name {} belongs to {holder}", other.name);
+            warnings.add(&WarningKind::RENAME_REFUSED, Affected::Cluster, 0, &detail);
+        }
+    }
 }
 
 fn failing_identity_sources(identities: &Identities, warnings: &mut WarningSet<'_>) {

@@ -13,7 +13,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::input::host::hosts;
 use rookery_engine::net::server_keys::ServerKeys;
 use rookery_engine::store::{
-    CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, create_directory, fresh_id, rejoin,
+    CatalogHandle, Lease, STORAGE_DIRECTORY, Store, StoreError, create_directory, fresh_id,
 };
 use zeroize::Zeroizing;
 
@@ -24,7 +24,7 @@ use super::token_file::{HeldToken, TokenFile};
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
 use crate::app::NodeStartError;
-use crate::config::{Cluster, Config, Confinement, NODE_NAME_BYTES_MAX};
+use crate::config::{Config, Confinement, NODE_NAME_BYTES_MAX};
 use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -39,25 +39,6 @@ const FORMER_NAME: &str = "rookery-0";
 /// The file that holds the administrator's token, in the data directory.
 pub const ADMIN_TOKEN_FILE: &str = "admin.token";
 
-/// Moves the storage aside if the node is marked to rejoin its cluster as a new node.
-pub fn rejoin(data_dir: &Path, cluster: &Cluster) -> Result<(), NodeStartError> {
-    let failed = |error| data_dir_error(data_dir, error);
-    if !rejoin::is_marked(data_dir).map_err(failed)? {
-        return Ok(());
-    }
-    if cluster.join.is_empty() {
-        return Err(NodeStartError::RejoinNowhere);
-    }
-    if let Some(aside) = rejoin::set_aside(data_dir).map_err(failed)? {
-        tracing::warn!(
-            target: LOG_TARGET,
-            aside = %aside.display(),
-            "this node is rejoining its cluster as a new node; its old data was moved aside and can be deleted"
-        );
-    }
-    Ok(())
-}
-
 /// Creates the data and storage directories with mode 0700. The storage holds credential hashes and stored messages, so
 /// it stays private even if the operator has made the data directory accessible to other users.
 pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
@@ -71,7 +52,7 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
 
 /// Names the systemd setting that blocks access, or else the user that needs access, which is not obvious in a
 /// container.
-fn data_dir_error(path: &Path, error: io::Error) -> NodeStartError {
+pub(super) fn data_dir_error(path: &Path, error: io::Error) -> NodeStartError {
     let what = format!("data directory {}", path.display());
     if let Some(advice) = Confinement::detect().and_then(|unit| unit.data_dir_advice(path, &error)) {
         return NodeStartError::System {

@@ -8,6 +8,7 @@ pub mod descriptors;
 pub mod first_start;
 pub mod peers;
 pub mod preflight;
+pub mod rejoin;
 pub mod release;
 pub mod secret_file;
 pub mod threads;

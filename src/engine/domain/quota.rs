@@ -1,6 +1,11 @@
 //! The limits that the catalog enforces. They are replicated, so that all nodes apply commands identically even while
 //! their configurations differ.
 
+use std::collections::BTreeSet;
+
+/// Keys of the `[quotas]` section.
+pub type QuotaKeys = BTreeSet<String>;
+
 /// Limits of the catalog. `None` means unlimited. A change that exceeds a limit is rejected, unless noted otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CatalogLimits {
@@ -82,5 +87,82 @@ impl Default for CatalogLimits {
             idempotency_keys_max: 100_000,
             idempotency_retention_s: 24 * 60 * 60,
         }
+    }
+}
+
+/// A limit that operators can configure.
+struct QuotaSetting {
+    key: &'static str,
+    read: fn(&CatalogLimits) -> Option<u64>,
+    /// Copies the value from the second argument to the first.
+    copy: fn(&mut CatalogLimits, &CatalogLimits),
+}
+
+macro_rules! quota_settings {
+    ($($field:ident,)*) => {
+        &[$(QuotaSetting {
+            key: stringify!($field),
+            read: |limits| limits.$field.into(),
+            copy: |to, from| to.$field = from.$field,
+        },)*]
+    };
+}
+
+const SETTINGS: &[QuotaSetting] = quota_settings![
+    registries_max,
+    devices_max,
+    brokers_max,
+    clients_per_broker_max,
+    certificates_per_entity_max,
+    passwords_per_entity_max,
+    permanent_topics_per_entity_max,
+    sessions_per_device_max,
+    sessions_per_login_max,
+    outputs_per_space_max,
+    outputs_max,
+    output_queue_bytes_max,
+    commands_per_device_max,
+    command_bytes_max,
+    rollout_records_max,
+    retained_topics_per_device_max,
+    permanent_bytes_max,
+    tokens_max,
+    operations_per_resource_max,
+    operations_max,
+];
+
+impl CatalogLimits {
+    /// The keys of all configurable limits.
+    pub fn all_keys() -> QuotaKeys {
+        SETTINGS.iter().map(|setting| setting.key.to_owned()).collect()
+    }
+
+    /// Returns `wanted`, but with the current value of each configurable limit that `keys` does not name.
+    #[must_use]
+    pub fn merged(&self, mut wanted: Self, keys: &QuotaKeys) -> Self {
+        for setting in SETTINGS.iter().filter(|setting| !keys.contains(setting.key)) {
+            (setting.copy)(&mut wanted, self);
+        }
+        wanted
+    }
+
+    /// The configurable limits that differ, for messages: the key, the value here, and the value in `other`.
+    pub fn differences(&self, other: &Self) -> Vec<(&'static str, String, String)> {
+        let text = |value: Option<u64>| value.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());
+        let values = SETTINGS.iter().map(|it| (it.key, text((it.read)(self)), text((it.read)(other))));
+        values.filter(|(_, own, other)| own != other).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a node reset the quotas that only other nodes had set.
+    #[test]
+    fn a_merge_changes_only_the_named_quotas() {
+        let cluster = CatalogLimits { devices_max: Some(5), tokens_max: 7, ..CatalogLimits::default() };
+        let merged = cluster.merged(CatalogLimits::default(), &["devices_max".to_owned()].into());
+        assert_eq!(cluster.differences(&merged), [("devices_max", "5".to_owned(), "unlimited".to_owned())]);
     }
 }

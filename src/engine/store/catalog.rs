@@ -25,7 +25,6 @@ use crate::domain::catalog::{
     SetPermanent, TokenCondition,
 };
 use crate::domain::id::{self, OperationId, TokenId};
-use crate::domain::quota::CatalogLimits;
 use crate::domain::token::{ApiToken, Role, TokenHash, TokenProof};
 use crate::observe::histogram::Histogram;
 use crate::observe::traces;
@@ -340,42 +339,6 @@ impl CatalogHandle {
         Attempt: Future<Output = Result<T, StoreError>>,
     {
         duty::until_stored(self.lease.clone(), what, attempt).await
-    }
-
-    /// Writes the configured limits to the catalog if they differ from the stored ones.
-    ///
-    /// # Errors
-    /// [`StoreError`].
-    pub async fn ensure_limits(&self, limits: CatalogLimits) -> Result<(), StoreError> {
-        let (written, usual) = (self.proposer.format(), CatalogLimits::default());
-        let mut writable = limits.clone();
-        if !Feature::RETAINED_LIMITS.is_in(written) {
-            writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
-        }
-        let missing = match writable == limits {
-            true => Feature::SESSION_LIMITS,
-            false => Feature::RETAINED_LIMITS,
-        };
-        if !Feature::SESSION_LIMITS.is_in(written) {
-            writable.sessions_per_device_max = usual.sessions_per_device_max;
-            writable.sessions_per_login_max = usual.sessions_per_login_max;
-            writable.outputs_per_space_max = usual.outputs_per_space_max;
-            writable.outputs_max = usual.outputs_max;
-            writable.output_queue_bytes_max = usual.output_queue_bytes_max;
-            writable.commands_per_device_max = usual.commands_per_device_max;
-            writable.command_bytes_max = usual.command_bytes_max;
-        }
-        let missing = match writable == limits {
-            true => Feature::ROLLOUT_LIMITS,
-            false => missing,
-        };
-        if !Feature::ROLLOUT_LIMITS.is_in(written) {
-            writable.rollout_records_max = usual.rollout_records_max;
-        }
-        if self.read(|catalog| *catalog.limits() != writable) {
-            self.propose(Command::SetLimits(writable.clone())).await?;
-        }
-        if writable == limits { Ok(()) } else { Err(StoreError::unsupported(missing, written)) }
     }
 
     /// Proposes a stored message, without waiting. `on_done` is called exactly once: on the apply thread, after the

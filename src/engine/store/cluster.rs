@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use super::STORAGE_DIRECTORY;
 use super::error::OpenError;
+use super::evacuation::Evacuation;
 use super::markers;
 use super::open::Store;
 use super::planner::replica_hosts;
@@ -66,8 +67,13 @@ impl Store {
     /// # Errors
     /// If the change is not allowed, or cannot be committed.
     pub async fn remove_node(&self, node_id: u64) -> Result<ChangeReport, MembershipError> {
-        self.evacuate_for_removal(node_id).await?;
-        self.node.remove(node_id).await
+        let has_begun_evacuation = self.evacuate_for_removal(node_id).await?;
+        let removed = self.node.remove(node_id).await;
+        if has_begun_evacuation && matches!(removed, Err(MembershipError::Refused { .. })) {
+            // If this fails, the evacuation expires on its own.
+            let _ = self.evacuate(node_id, Evacuation::Cancelled).await;
+        }
+        removed
     }
 
     /// Recovers partitions that have lost their majority, by abandoning the replicas on nodes that are down. With

@@ -137,6 +137,23 @@ impl OpenError {
         }
     }
 
+    /// Names `cluster.hold_format` as the way back, if that setting can be why the node cannot read its data.
+    #[must_use]
+    pub fn with_held_format(self, held: Option<u32>) -> Self {
+        match (self, held.filter(|held| *held < super::FORMATS.newest())) {
+            (Self::Advised { error, .. }, Some(held))
+                if matches!(*error, ClusterStartError::Raft { .. } | ClusterStartError::Restore { .. }) =>
+            {
+                let remedy = format!(
+                    "cluster.hold_format limits this node to format {held}, but a cluster never returns to an older \
+                     format. If the cluster has switched to a newer one, remove that setting and start the node again"
+                );
+                Self::Advised { error, remedy }
+            }
+            (other, _) => other,
+        }
+    }
+
     /// Whether this process is a clone of a running node, which no restart can change.
     pub fn is_clone(&self) -> bool {
         matches!(

@@ -87,10 +87,11 @@ impl Store {
     }
 
     /// Moves replicas off a node before its removal. Fails if any partition would still lose its majority.
-    pub(super) async fn evacuate_for_removal(&self, node_id: u64) -> Result<(), MembershipError> {
-        let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(()) };
+    /// Returns whether this call began an evacuation.
+    pub(super) async fn evacuate_for_removal(&self, node_id: u64) -> Result<bool, MembershipError> {
+        let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(false) };
         if !catalog.supports(Feature::PERSISTENT_SESSIONS) {
-            return Ok(());
+            return Ok(false);
         }
         if catalog.read(Catalog::partition_count) > 0 {
             catalog.catch_up(None).await.map_err(unavailable)?;
@@ -103,18 +104,19 @@ impl Store {
         let has_replicas = |it: &Catalog| it.placements().iter().any(|it| it.replica_on(node).is_some());
         let is_busy = || !leads && catalog.read(|it| it.epoch_of_node(node).is_some() && has_replicas(it));
         let members = self.members().borrow().clone();
-        let Some(member) = members.iter().find(|member| member.node_id == node_id) else { return Ok(()) };
+        let Some(member) = members.iter().find(|member| member.node_id == node_id) else { return Ok(false) };
+        let mut has_begun = false;
         if (is_busy() || count() > 0) && self.has_other_host(node) {
-            let was_evacuated = catalog.read(|it| it.evacuated_until(node).is_some());
+            has_begun = catalog.read(|it| it.evacuated_until(node).is_none());
             self.evacuate(node_id, Evacuation::For(EVACUATED_S)).await?;
             let moved = async { while (is_busy() || count() > 0) && placement.changed().await.is_ok() {} };
-            if timeout(EVACUATION_MAX, moved).await.is_err() && count() > 0 && !was_evacuated {
+            if timeout(EVACUATION_MAX, moved).await.is_err() && count() > 0 && has_begun {
                 // If this fails, the evacuation expires on its own.
                 let _ = catalog.propose_essential(&Command::Evacuate { node, until: None }).await;
             }
         }
         if count() == 0 {
-            return Ok(());
+            return Ok(has_begun);
         }
         let reason = format!(
             "without {}, {} partitions of the queues would have no majority, and their replicas could not be moved: \

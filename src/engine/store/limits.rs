@@ -1,42 +1,108 @@
 //! Writes the configured limits to the catalog when a node starts.
+//!
+//! A node writes the quotas that its configuration sets, and the default of each quota that it set before and no
+//! longer sets. A file in the storage lists the keys that the node has set. A member without that file, which was
+//! upgraded or restored, writes every quota.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
-use rookery_cluster::Lease;
+use rookery_cluster::{Lease, MemberIdentity, create_directory, write_atomically};
 use tokio::sync::watch;
 
 use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
 use super::features::Feature;
-use crate::domain::quota::CatalogLimits;
+use crate::domain::catalog::Command;
+use crate::domain::quota::{CatalogLimits, QuotaKeys};
 
 const LOG_TARGET: &str = "rookery::store::limits";
 
 /// How long startup waits for the first attempt, if that can probably be made immediately.
 const FIRST_ATTEMPT_WAIT: Duration = Duration::from_secs(5);
 
+const RECORD_FILE: &str = "quota-keys.json";
+
+/// The quota keys that this node sets now, and those that it has set before.
+pub(super) struct QuotaRecord {
+    storage: PathBuf,
+    configured: QuotaKeys,
+    /// `None` if the file is missing or unreadable.
+    recorded: Option<QuotaKeys>,
+    /// The keys that this start writes to the catalog.
+    proposed: QuotaKeys,
+}
+
+impl QuotaRecord {
+    /// Call this before the node can join: a new node gets an empty record, so that it does not pass for an upgraded
+    /// member after a crash. Blocks on disk.
+    pub(super) fn open(storage: &Path, configured: QuotaKeys) -> Self {
+        let mut proposed = configured.clone();
+        let stored = fs::read(storage.join(RECORD_FILE));
+        let recorded = match stored.and_then(|bytes| Ok(serde_json::from_slice::<QuotaKeys>(&bytes)?)) {
+            Ok(keys) => Some(keys),
+            Err(_) if matches!(MemberIdentity::of(storage), Ok(None)) => {
+                Some(QuotaKeys::new()).filter(|keys| save_keys(storage, keys).is_ok())
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                proposed = CatalogLimits::all_keys();
+                None
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot read {RECORD_FILE}; no quota is reset to its default");
+                None
+            }
+        };
+        proposed.extend(recorded.iter().flatten().cloned());
+        Self { storage: storage.to_owned(), configured, recorded, proposed }
+    }
+
+    /// Records the configured keys, once their values are committed.
+    async fn save(&self) {
+        if self.recorded.as_ref() == Some(&self.configured) {
+            return;
+        }
+        let (storage, keys) = (self.storage.clone(), self.configured.clone());
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || save_keys(&storage, &keys)).await {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot write {RECORD_FILE}; the next start tries again");
+        }
+    }
+}
+
+fn save_keys(storage: &Path, keys: &QuotaKeys) -> io::Result<()> {
+    create_directory(storage)?;
+    write_atomically(&storage.join(RECORD_FILE), &serde_json::to_vec(keys)?)
+}
+
 /// The background task that writes the limits.
 pub(super) struct ConfiguredLimits {
+    /// The configured limits, including defaults.
+    pub(super) values: CatalogLimits,
     /// Whether the first attempt has finished. The node serves even if it failed, for example on a full disk.
     pub(super) is_tried: watch::Receiver<bool>,
     _task: Background,
 }
 
 impl ConfiguredLimits {
-    /// Starts the task, which makes its first attempt as soon as the node serves. With `is_soon`, waits briefly for
-    /// that attempt.
+    /// Starts the task, which makes its first attempt as soon as the node serves. If the node already serves,
+    /// waits briefly for that attempt.
     pub(super) async fn put(
         catalog: &CatalogHandle,
         lease: Lease,
         limits: CatalogLimits,
-        is_soon: bool,
+        record: QuotaRecord,
     ) -> Self {
+        let (is_soon, values) = (lease.is_valid(), limits.clone());
         let (tried, mut is_tried) = watch::channel(false);
         let catalog = catalog.clone();
         let task = Background(tokio::spawn(async move {
             let attempt = || async {
-                let result = ensure(&catalog, &limits).await;
+                let result = ensure(&catalog, &limits, &record.proposed).await;
+                if result.is_ok() {
+                    record.save().await;
+                }
                 tried.send_replace(true);
                 result
             };
@@ -48,17 +114,63 @@ impl ConfiguredLimits {
             // After a timeout, the task continues in the background.
             let _ = tokio::time::timeout(FIRST_ATTEMPT_WAIT, is_tried.wait_for(|is_tried| *is_tried)).await;
         }
-        Self { is_tried, _task: task }
+        Self { values, is_tried, _task: task }
     }
 }
 
 /// Writes the limits, waiting for a newer format if needed. An upgraded cluster briefly writes the previous one.
-async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits) -> Result<(), StoreError> {
-    match catalog.ensure_limits(limits.clone()).await {
+async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits, keys: &QuotaKeys) -> Result<(), StoreError> {
+    match write(catalog, limits, keys).await {
         Err(StoreError::OldFormat { what, needed, .. }) => {
             catalog.until_supported(Feature::since(needed, what)).await?;
-            catalog.ensure_limits(limits.clone()).await
+            write(catalog, limits, keys).await
         }
         result => result,
     }
+}
+
+/// Writes the quotas that `keys` names, as far as the cluster's format has them, and logs each change.
+async fn write(
+    catalog: &CatalogHandle,
+    configured: &CatalogLimits,
+    keys: &QuotaKeys,
+) -> Result<(), StoreError> {
+    let (written, usual) = (catalog.data_format(), CatalogLimits::default());
+    let before = catalog.read(|it| it.limits().clone());
+    let limits = before.merged(configured.clone(), keys);
+    let mut writable = limits.clone();
+    if !Feature::RETAINED_LIMITS.is_in(written) {
+        writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
+    }
+    let missing = match writable == limits {
+        true => Feature::SESSION_LIMITS,
+        false => Feature::RETAINED_LIMITS,
+    };
+    if !Feature::SESSION_LIMITS.is_in(written) {
+        writable.sessions_per_device_max = usual.sessions_per_device_max;
+        writable.sessions_per_login_max = usual.sessions_per_login_max;
+        writable.outputs_per_space_max = usual.outputs_per_space_max;
+        writable.outputs_max = usual.outputs_max;
+        writable.output_queue_bytes_max = usual.output_queue_bytes_max;
+        writable.commands_per_device_max = usual.commands_per_device_max;
+        writable.command_bytes_max = usual.command_bytes_max;
+    }
+    let missing = match writable == limits {
+        true => Feature::ROLLOUT_LIMITS,
+        false => missing,
+    };
+    if !Feature::ROLLOUT_LIMITS.is_in(written) {
+        writable.rollout_records_max = usual.rollout_records_max;
+    }
+    if before != writable {
+        let command = match Feature::PARTIAL_LIMITS.is_in(written) {
+            true => Command::ChangeLimits(Box::new(writable.clone()), keys.clone()),
+            false => Command::SetLimits(writable.clone()),
+        };
+        catalog.propose(command).await?;
+        for (key, old, new) in before.differences(&writable) {
+            tracing::info!(target: LOG_TARGET, "changed the cluster's quotas.{key} from {old} to {new}");
+        }
+    }
+    if writable == limits { Ok(()) } else { Err(StoreError::unsupported(missing, written)) }
 }

@@ -18,15 +18,18 @@ pub(super) enum StartMarker {
     Departed,
     /// See [`super::rejoin`].
     Rejoin,
+    /// Replaces [`Self::Rejoin`] until the node has joined. Holds the path of the old data.
+    Rejoining,
 }
 
 impl StartMarker {
-    const ALL: [Self; 2] = [Self::Departed, Self::Rejoin];
+    const ALL: [Self; 3] = [Self::Departed, Self::Rejoin, Self::Rejoining];
 
     fn path(self, data_dir: &Path) -> PathBuf {
         data_dir.join(match self {
             Self::Departed => "departed",
             Self::Rejoin => "rejoin",
+            Self::Rejoining => "rejoining",
         })
     }
 
@@ -34,7 +37,7 @@ impl StartMarker {
     pub(super) fn aside_stem(self) -> &'static str {
         match self {
             Self::Departed => "departed",
-            Self::Rejoin => "aside",
+            Self::Rejoin | Self::Rejoining => "aside",
         }
     }
 

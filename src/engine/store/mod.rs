@@ -76,7 +76,7 @@ pub use open::{Store, StoreOptions, open};
 pub use planner::replica_hosts;
 pub use recovery::PartitionRecovery;
 pub use replica::ApplyObserver;
-pub use rookery_cluster::partitions::pending_compaction_bytes;
+pub use rookery_cluster::partitions::{pending_compaction_bytes, stored_replica_count};
 pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberIdentity, MemberRole,

@@ -19,22 +19,25 @@ use super::error::OpenError;
 use super::features::Feature;
 use super::isolation::SpoolSweeper;
 use super::leading::LeaderDuties;
-use super::limits::ConfiguredLimits;
+use super::limits::{ConfiguredLimits, QuotaRecord};
 use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
+use super::rejoin;
 use super::replica::{ApplyObserver, CatalogReplica};
 use super::silence::SilenceReview;
 use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
-use crate::domain::quota::CatalogLimits;
+use crate::domain::quota::{CatalogLimits, QuotaKeys};
 use crate::observe::histogram::Histogram;
 
 /// The options for [`open`].
 pub struct StoreOptions {
     /// Options of the replication node: directory, queue limits, when to make snapshots.
     pub node: NodeOptions,
-    /// The configured catalog limits. They replace the stored ones if they differ.
+    /// The configured catalog limits, including defaults.
     pub limits: CatalogLimits,
+    /// The limits that the configuration sets explicitly. They replace the stored ones if they differ.
+    pub quota_keys: QuotaKeys,
     /// This node's settings for hosting queue replicas.
     pub storage: StorageSettings,
     /// The free disk space below which this node has no room for queued messages; `None` computes it.
@@ -66,6 +69,7 @@ impl StoreOptions {
         Self {
             node,
             limits,
+            quota_keys: CatalogLimits::all_keys(),
             storage,
             queue_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
@@ -89,6 +93,7 @@ pub struct Store {
     effects: Arc<Effects>,
     sync_times: Arc<Histogram>,
     limits: ConfiguredLimits,
+    configured_name: Option<String>,
     _certificates: Option<Background>,
     _leading: Background,
     _silence: Background,
@@ -106,13 +111,19 @@ pub struct Store {
 /// # Errors
 /// [`OpenError`]; a damaged file is always an error.
 pub async fn open(
-    options: StoreOptions,
+    mut options: StoreOptions,
     observer: Arc<dyn ApplyObserver>,
     effects: Arc<Effects>,
     peers: Arc<dyn PeerService>,
 ) -> Result<Store, OpenError> {
     let replica = Arc::new(CatalogReplica::new(observer, options.node.release.formats));
     let storage = options.node.data_dir.clone();
+    let quota_record = QuotaRecord::open(&storage, options.quota_keys);
+    let configured_name = (!options.node.keeps_name).then(|| options.node.node_name.clone());
+    let state = Arc::clone(&replica);
+    options.node.removal_loss = Arc::new(move |node_id, members| {
+        state.read(|catalog| rejoin::last_replicas(catalog, node_id, members))
+    });
     let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await;
     let node = node.map_err(|error| OpenError::with_remedy(error, &storage))?;
     let own_id = node.status().borrow().node_id;
@@ -124,7 +135,7 @@ pub async fn open(
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease(), node.barrier());
     catalog.allow_expiry(!options.waits_for_time);
     catalog.set_unrecorded_pause(options.waits_for_time);
-    let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, node.lease().is_valid()).await;
+    let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, quota_record).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
     let queues = Queues::new(node.partitions());
     let leading = LeaderDuties {
@@ -148,6 +159,7 @@ pub async fn open(
         effects,
         sync_times,
         limits,
+        configured_name,
         _certificates: certificates,
         _leading: leading.start(),
         _silence: silence.start(),
@@ -197,6 +209,16 @@ impl Store {
     /// Becomes true after the first attempt to write the configured limits, shortly after the node starts serving.
     pub fn limits_tried(&self) -> watch::Receiver<bool> {
         self.limits.is_tried.clone()
+    }
+
+    /// The limits in this node's configuration, which may differ from the cluster's.
+    pub fn configured_limits(&self) -> &CatalogLimits {
+        &self.limits.values
+    }
+
+    /// The name in this node's configuration, which the cluster may have refused.
+    pub fn configured_name(&self) -> Option<&str> {
+        self.configured_name.as_deref()
     }
 
     /// The format that the cluster writes, as far as this node knows.

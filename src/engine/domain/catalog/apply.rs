@@ -59,6 +59,7 @@ impl Catalog {
             Command::LastSeen(batch) => self.last_seen(batch, events),
             Command::ChangeSilence(change) => self.change_silence(change, events),
             Command::SetLimits(limits) => self.limits = limits,
+            Command::ChangeLimits(limits, keys) => self.limits = self.limits.merged(*limits, &keys),
             Command::ChangeQuotas(folder, changes) => self.change_quotas(folder, changes)?,
             Command::CloseSession(input) => self.close_session(position, &input, events),
             Command::CleanCertificates(input) => self.clean_certificates(input),

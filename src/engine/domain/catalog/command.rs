@@ -34,7 +34,7 @@ use crate::domain::placement::{PlacementChange, StorageSettings};
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
-use crate::domain::quota::CatalogLimits;
+use crate::domain::quota::{CatalogLimits, QuotaKeys};
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rollout::change::RolloutChange;
 use crate::domain::rule::Rule;
@@ -65,6 +65,8 @@ pub enum Command {
     ChangeSilence(SilenceChange),
     /// Replaces the limits.
     SetLimits(CatalogLimits),
+    /// Replaces only the named quotas, so that nodes which start together do not undo each other's changes.
+    ChangeLimits(Box<CatalogLimits>, QuotaKeys),
     /// Sets or removes quotas of a folder. From format 4 on.
     ChangeQuotas(FolderId, QuotaChanges),
     /// Opens a session, taking over an older session with the same device and client ID (U-M6).

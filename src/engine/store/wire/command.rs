@@ -16,7 +16,9 @@ use super::persistent::{pause_from_wire, pause_to_wire};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
 use super::provisioning::{provisioning_change_from_wire, provisioning_change_to_wire};
 use super::put::{put_from_wire, put_to_wire};
-use super::quotas::{quota_changes_from_wire, quotas_to_wire};
+use super::quotas::{
+    limit_changes_from_wire, limit_changes_to_wire, quota_changes_from_wire, quotas_to_wire,
+};
 use super::resource::{
     digest, key_from_wire, key_to_wire, limits_from_wire, limits_to_wire, monitoring_from_wire,
     monitoring_to_wire, own, publisher_from_wire, publisher_to_wire, qos_from_wire, qos_to_wire,
@@ -55,6 +57,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         }
         Command::ChangeSilence(change) => Body::ChangeSilence(silence_change_to_wire(change)),
         Command::SetLimits(limits) => Body::SetLimits(limits_to_wire(limits)),
+        Command::ChangeLimits(limits, keys) => Body::ChangeLimits(limit_changes_to_wire(limits, keys)),
         Command::ChangeQuotas(folder, changes) => Body::ChangeQuotas(quotas_to_wire(folder, changes)),
         Command::OpenSession(open) => Body::OpenSession(open_to_wire(open, format)),
         Command::CloseSession(close) => Body::CloseSession(close_to_wire(close, format)),
@@ -128,6 +131,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         }
         Body::ChangeSilence(change) => Command::ChangeSilence(silence_change_from_wire(change)?),
         Body::SetLimits(limits) => Command::SetLimits(limits_from_wire(limits)),
+        Body::ChangeLimits(changes) => limit_changes_from_wire(changes)?,
         Body::ChangeQuotas(changes) => quota_changes_from_wire(&changes)?,
         Body::OpenSession(open) => Command::OpenSession(open_from_wire(open)?),
         Body::CloseSession(close) => Command::CloseSession(close_from_wire(close)?),
