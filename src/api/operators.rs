@@ -205,18 +205,40 @@ fn status_of(code: i32, text: &str) -> Status {
 /// Finds a member by name or Raft ID. An empty string means this node.
 ///
 /// # Errors
-/// NOT_FOUND.
+/// NOT_FOUND, or INVALID_ARGUMENT if several members have the name.
 pub fn find_member(overview: &Overview, node: &str) -> Result<u64, Status> {
     if node.is_empty() {
         return Ok(overview.own_id);
     }
-    let by_name = overview.members.iter().find(|member| member.name == node);
+    let named: Vec<_> = overview.members.iter().filter(|member| member.name == node).collect();
+    if named.len() > 1 {
+        let ids: Vec<_> = named.iter().map(|it| format!("ID {} at {}", it.node_id, it.address)).collect();
+        return Err(Status::invalid_argument(format!(
+            "node: several members have the name {node:?}: {}; use an ID, and give each node a unique node.name",
+            ids.join(", ")
+        )));
+    }
+    let by_name = named.first().copied();
     let by_id = || {
         let id: u64 = node.parse().ok()?;
         overview.members.iter().find(|member| member.node_id == id)
     };
     let found = by_name.or_else(by_id).map(|member| member.node_id);
     found.ok_or_else(|| Status::not_found(format!("node: the cluster has no member {node:?}")))
+}
+
+/// Like [`find_member`], but a `node_id` other than 0 takes precedence. A removed node still finds itself.
+///
+/// # Errors
+/// As [`find_member`].
+pub fn select_member(overview: &Overview, node: &str, node_id: u64) -> Result<u64, Status> {
+    if node_id == 0 {
+        return find_member(overview, node);
+    }
+    if node_id == overview.own_id || overview.members.iter().any(|member| member.node_id == node_id) {
+        return Ok(node_id);
+    }
+    Err(Status::not_found(format!("node_id: the cluster has no member with ID {node_id}")))
 }
 
 /// The name of a member, or its Raft ID if it is no longer a member.

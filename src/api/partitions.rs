@@ -139,6 +139,7 @@ pub fn nodes(
             None => "none",
         };
         pb::PartitionNode {
+            id,
             name: member_name(overview, id),
             zone: host.zone.to_string(),
             role: role.to_owned(),

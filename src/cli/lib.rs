@@ -352,9 +352,7 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         }
         CliCommand::Cluster(command) => session(cli, formats)?.cluster(command).await,
         CliCommand::Node(NodeCommand::Rejoin(confirmed)) => {
-            if let Some(data_dir) = recover::implicit_directory(&cli.client) {
-                recover::refuse_other_node(session(cli, formats).ok(), data_dir).await?;
-            }
+            recover::check_rejoin(&cli.client, || session(cli, formats).ok()).await?;
             recover::rejoin(cli.client.data_dir.as_deref(), *confirmed)
         }
         CliCommand::Node(command) => {

@@ -9,7 +9,7 @@ use rookery_engine::store::{self, MemberIdentity, STORAGE_DIRECTORY, rejoin};
 use super::arguments::ClientArguments;
 use super::arguments::cluster::{Confirmed, RecoverArguments};
 use super::commands::CommandContext;
-use super::commands::node_target::DirectoryOwner;
+use super::commands::node_target::{DirectoryOwner, is_working_voter};
 use super::error::CliError;
 use super::output::{counted, note};
 
@@ -45,13 +45,68 @@ pub fn run(arguments: &RecoverArguments) -> Result<(), CliError> {
         "queues continue from this node's replicas; sessions in other partitions are deleted, and the log \
          reports how many",
     );
+    report_replicas(&arguments.from);
     note("start this node, then start the other nodes with empty data directories and --join");
+    Ok(())
+}
+
+/// A node without replicas can have the newest catalog, so the operator may have picked the wrong survivor.
+fn report_replicas(directory: &Path) {
+    let storage = directory.join(STORAGE_DIRECTORY);
+    match store::stored_replica_count(if storage.is_dir() { &storage } else { directory }) {
+        Ok(0) => note(
+            "this node holds 0 partitions; if another survivor stores queues, recover that node instead and do not \
+             start this one",
+        ),
+        Ok(count) => note(&format!("this node holds at most {}", counted(count as u64, "partition"))),
+        Err(error) => note(&format!("warning: cannot count this node's partitions: {error}")),
+    }
+}
+
+/// Whether a node is running in the directory, so that its API is worth asking.
+fn is_running(data_dir: &Path) -> bool {
+    store::check_unlocked(&data_dir.join(STORAGE_DIRECTORY)).is_err()
+}
+
+/// Warns if the other voters could not admit the node again. Says nothing if its cluster does not answer.
+async fn warn_of_missing_quorum(context: &mut CommandContext, data_dir: &Path) {
+    let Ok(Some(own)) = MemberIdentity::of(&data_dir.join(STORAGE_DIRECTORY)) else { return };
+    let asked = tokio::time::timeout(ENDPOINT_WAIT, Box::pin(context.typed_cluster_status())).await;
+    let Ok(Ok(status)) = asked else { return };
+    let voters = status.nodes.iter().filter(|it| it.role == "voter").count();
+    let others = status.nodes.iter().filter(|it| it.id != own.node_id && is_working_voter(it)).count();
+    if status.cluster_id == own.cluster_id && status.nodes.len() > 1 && 2 * others <= voters {
+        note(&format!(
+            "warning: the other members have no quorum ({others} of {}), so they can neither serve clients without \
+             this node nor admit it again",
+            counted(voters as u64, "voter")
+        ));
+    }
+}
+
+/// The checks before `node rejoin`. `connect` is called only if there may be a node to ask.
+///
+/// # Errors
+/// [`CliError::NotDone`] if the directory belongs to another running node than the endpoint.
+pub async fn check_rejoin(
+    arguments: &ClientArguments,
+    connect: impl FnOnce() -> Option<CommandContext>,
+) -> Result<(), CliError> {
+    let Some(data_dir) = arguments.data_dir.as_deref() else { return Ok(()) };
+    let is_implicit = implicit_directory(arguments).is_some();
+    let Some(mut context) = (is_implicit || is_running(data_dir)).then(connect).flatten() else {
+        return Ok(());
+    };
+    if is_implicit {
+        refuse_other_node(&mut context, data_dir).await?;
+    }
+    warn_of_missing_quorum(&mut context, data_dir).await;
     Ok(())
 }
 
 /// The data directory, if it comes from the environment while the command line names an endpoint. The user then
 /// probably means the node at that endpoint.
-pub fn implicit_directory(arguments: &ClientArguments) -> Option<&Path> {
+fn implicit_directory(arguments: &ClientArguments) -> Option<&Path> {
     let has_flag =
         |flag: &str| env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(flag));
     arguments.data_dir.as_deref().filter(|_| has_flag("--endpoint") && !has_flag("--data-dir"))
@@ -61,9 +116,8 @@ pub fn implicit_directory(arguments: &ClientArguments) -> Option<&Path> {
 ///
 /// # Errors
 /// [`CliError::NotDone`] if another node is running in the directory.
-pub async fn refuse_other_node(context: Option<CommandContext>, data_dir: &Path) -> Result<(), CliError> {
+async fn refuse_other_node(context: &mut CommandContext, data_dir: &Path) -> Result<(), CliError> {
     let comparison = Box::pin(async {
-        let mut context = context?;
         let node = context.endpoint_node().await.ok()?;
         Some((context.owner_of(data_dir, &node).await.ok()?, node.name))
     });
@@ -77,7 +131,7 @@ pub async fn refuse_other_node(context: Option<CommandContext>, data_dir: &Path)
         data_dir.display()
     );
     // No endpoint can reach a stopped node, so scripts pass another member or a load balancer.
-    if store::check_unlocked(&data_dir.join(STORAGE_DIRECTORY)).is_ok() {
+    if !is_running(data_dir) {
         note(&format!(
             "warning: {mismatch}; this command marks that stopped node. To undo, delete the file `rejoin` in its directory"
         ));
@@ -110,5 +164,6 @@ pub fn rejoin(data_dir: Option<&Path>, confirmed: Confirmed) -> Result<(), CliEr
     })?;
     note(&format!("marked the node in {place}"));
     note("restart the node with --join: it will set its data aside and join the cluster as a new node");
+    note("the other members need a quorum for that; to undo, delete the file `rejoin` before the restart");
     Ok(())
 }

@@ -143,7 +143,14 @@ fn a_drained_node_takes_nobody_until_it_is_undrained() {
     assert_eq!(drained["sessions_left"], 0);
     assert!(!watched.subscriber.wait().expect("it ends").success(), "its session has ended");
     assert_eq!(ops::get(&node, "/readyz").0, 503);
-    assert_eq!(json(&node, &["cluster", "status"])["nodes"][0]["state"], "draining");
+    assert_eq!(json(&node, &["node", "status"])["status"]["state"], "draining");
+    // Regression: both commands called a cluster healthy in which no node served.
+    for command in [&["status"][..], &["cluster", "status"]] {
+        let output = call(&node, command);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(text(&output.stderr).contains("rookery node undrain"), "{output:?}");
+    }
+    assert!(ops::get(&node, "/metrics").1.contains("\nrookery_draining 1"));
     failed(&watched.publish(&node));
     run(&node, &["node", "undrain"]);
     assert_eq!(ops::get(&node, "/readyz").0, 200);
@@ -170,8 +177,7 @@ fn a_pod_whose_kubernetes_cannot_be_asked_drains_and_stays_a_member() {
     let said = text(&output.stderr);
     assert!(output.status.success() && said.contains("stays a member"), "{said}");
     assert!(said.contains(&closed.to_string()) && !said.contains("of the pod"), "{said}");
-    let status = json(&node, &["cluster", "status"]);
-    assert_eq!(status["nodes"][0]["state"], "draining");
+    assert_eq!(json(&node, &["node", "status"])["status"]["state"], "draining");
     assert_eq!(json(&node, &["cluster", "members"]).as_array().map(Vec::len), Some(1));
 }
 
@@ -181,7 +187,7 @@ fn a_node_that_runs_alone_does_not_leave() {
     let refused = failed(&call(&node, &["node", "leave", "--timeout", "3"]));
     assert!(refused.contains("FAILED_PRECONDITION") && refused.contains("runs alone"), "{refused}");
     assert!(!node.data_directory().join("departed").exists(), "its directory is not marked");
-    run(&node, &["node", "undrain"]);
+    assert_eq!(json(&node, &["node", "status"])["draining"], false, "a refused command drains nothing");
     run(&node, &["registry", "create", "still-here"]);
 }
 

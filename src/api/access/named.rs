@@ -6,6 +6,7 @@ use rookery_engine::domain::catalog::{Catalog, Operation};
 use rookery_engine::domain::id::{FolderId, OperationId, TokenId};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::session::SessionId;
+use rookery_engine::store::node_name;
 
 /// Longest ID that is looked up or logged, in characters.
 const ID_CHARACTERS_MAX: usize = 100;
@@ -138,6 +139,10 @@ fn folder_of_operation(operation: &Operation, catalog: &Catalog) -> Option<Folde
 
 /// Returns the request's resource for the audit log: the first non-empty ID or node field, other than the folder.
 pub fn resource_of(request: &DynamicMessage) -> String {
+    // A node's ID overrides the `node` field.
+    if let Some(name) = request.get_field_by_name("node_id").and_then(|id| node_name(id.as_u64()?)) {
+        return shortened(&name);
+    }
     let names_resource = |name: &str| match name {
         "folder_id" => false,
         "id" | "node" | "ip_address" => true,

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
-use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name};
+use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name, select_member};
 use crate::api::partitions;
 use crate::api::problems::{self, ProblemKind};
 
@@ -205,7 +205,7 @@ impl ClusterService for ClusterApi {
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::RemoveMemberResponse>, Status> {
         let (call, request) = accept(request)?;
-        let node_id = find_member(&self.backend.operators.overview(), &request.node)?;
+        let node_id = select_member(&self.backend.operators.overview(), &request.node, request.node_id)?;
         self.change(MemberChange::Remove(node_id)).await?;
         tracing::info!(node_id, node = request.node, subject = %call.caller.token.id, "Remove member");
         Ok(Response::new(pb::RemoveMemberResponse {}))

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use super::cluster::role;
 use crate::api::error::ApiError;
-use crate::api::operators::{MemberChange, ask, find_member, member_name};
+use crate::api::operators::{MemberChange, ask, find_member, member_name, select_member};
 
 /// How long a call with `allow_pending` waits for a snapshot. Well below the server's call timeout.
 const PENDING_AFTER: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ impl NodeService for NodeApi {
     ) -> Result<Response<pb::NodeDetails>, Status> {
         let (_, request) = accept(request)?;
         let overview = self.backend.operators.overview();
-        let node_id = find_member(&overview, &request.node)?;
+        let node_id = select_member(&overview, &request.node, request.node_id)?;
         let question = question::Question::Details(Details {});
         let answer::Answer::Details(mut details) = ask(&*self.backend.operators, node_id, question).await?
         else {
@@ -64,9 +64,11 @@ impl NodeService for NodeApi {
         request: Request<pb::DrainNodeRequest>,
     ) -> Result<Response<pb::DrainNodeResponse>, Status> {
         let (call, request) = accept(request)?;
-        let node = request.node.clone();
+        let overview = self.backend.operators.overview();
+        let node_id = select_member(&overview, &request.node, request.node_id)?;
+        let node = member_name(&overview, node_id);
         tracing::info!(node, subject = %call.caller.token.id, "Drain node");
-        match self.ask(&node, question::Question::Drain(request)).await? {
+        match ask(&*self.backend.operators, node_id, question::Question::Drain(request)).await? {
             answer::Answer::Drain(progress) => Ok(Response::new(progress)),
             _ => Err(mismatch()),
         }
@@ -76,9 +78,9 @@ impl NodeService for NodeApi {
         &self,
         request: Request<pb::EvacuateNodeRequest>,
     ) -> Result<Response<pb::EvacuateNodeResponse>, Status> {
-        let (call, pb::EvacuateNodeRequest { node, cancel, duration_s }) = accept(request)?;
+        let (call, pb::EvacuateNodeRequest { node, cancel, duration_s, node_id }) = accept(request)?;
         let overview = self.backend.operators.overview();
-        let node_id = find_member(&overview, &node)?;
+        let node_id = select_member(&overview, &node, node_id)?;
         let evacuation = match duration_s {
             _ if cancel => Evacuation::Cancelled,
             0 => Evacuation::Lasting,
@@ -91,7 +93,7 @@ impl NodeService for NodeApi {
             .map_err(ApiError::from)?;
         let node = member_name(&overview, node_id);
         tracing::info!(node, cancel, duration_s, subject = %call.caller.token.id, "Evacuate node");
-        Ok(Response::new(pb::EvacuateNodeResponse { node }))
+        Ok(Response::new(pb::EvacuateNodeResponse { node, node_id }))
     }
 
     async fn shed(
@@ -112,8 +114,11 @@ impl NodeService for NodeApi {
         request: Request<pb::UndrainNodeRequest>,
     ) -> Result<Response<pb::UndrainNodeResponse>, Status> {
         let (call, request) = accept(request)?;
-        tracing::info!(node = request.node, subject = %call.caller.token.id, "Undrain node");
-        self.ask(&request.node, question::Question::Undrain(Undrain {})).await?;
+        let overview = self.backend.operators.overview();
+        let node_id = select_member(&overview, &request.node, request.node_id)?;
+        let node = member_name(&overview, node_id);
+        tracing::info!(node, subject = %call.caller.token.id, "Undrain node");
+        ask(&*self.backend.operators, node_id, question::Question::Undrain(Undrain {})).await?;
         Ok(Response::new(pb::UndrainNodeResponse {}))
     }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::health::{self, nodes};
 use super::leave::Leave;
+use super::node_target::NodeSelector;
 use super::{CLUSTER, CommandContext, NODE};
 use crate::arguments::Format;
 use crate::arguments::cluster::{ClusterCommand, NodeCommand, OptionalNode};
@@ -136,7 +137,12 @@ impl CommandContext {
             NodeCommand::Status(node) => self.node_call("GetStatus", node).await,
             NodeCommand::Drain { node, rate, no_wait, timeout } => {
                 let wait = (!no_wait).then(|| Duration::from_secs(*timeout));
-                let answer = self.drain(name(node), *rate, wait).await?;
+                let selector = NodeSelector::argument(name(node));
+                let mut answer = self.drain(selector, *rate, None).await?;
+                if wait.is_some() && sessions_left(&answer) > 0 {
+                    note("the drain continues if you interrupt this command; `rookery node undrain` ends it");
+                    answer = self.drain(selector, *rate, wait).await?;
+                }
                 let mut facts = Value::facts(&answer, self.format.spelling())?;
                 if let Value::Object(fields) = &mut facts {
                     fields.push(("node".to_owned(), Value::Text(self.resolved_name(name(node)).await)));
@@ -145,8 +151,8 @@ impl CommandContext {
             }
             NodeCommand::Leave { rate, timeout, if_scaled_down, confirmed } => {
                 let (rate, limit, confirmed) = (*rate, Duration::from_secs(*timeout), *confirmed);
-                let leave = Leave { rate, limit, data_dir, confirmed };
-                self.leave(&leave, *if_scaled_down).await
+                let leave = Leave { rate, limit, data_dir, confirmed, if_scaled_down: *if_scaled_down };
+                self.leave(&leave).await
             }
             NodeCommand::Evacuate(arguments) => self.evacuate(arguments).await,
             NodeCommand::Rejoin(_) => Ok(()),
@@ -198,29 +204,22 @@ impl CommandContext {
         }
     }
 
-    async fn serves(&mut self, node: &str) -> Result<bool, CliError> {
-        let details = self.client.call(NODE, "GetStatus", json!({ "node": node })).await?;
-        Ok(Value::facts(&details, self.format.spelling())?.get("serving") == Some(&Value::Bool(true)))
-    }
-
     /// Drains a node and, if asked to, waits until no session is left.
     pub(super) async fn drain(
         &mut self,
-        node: &str,
+        node: NodeSelector<'_>,
         rate: u32,
         wait: Option<Duration>,
     ) -> Result<DynamicMessage, CliError> {
-        let request = json!({ "node": node, "sessions_per_second": rate });
+        let request = node.request(json!({ "sessions_per_second": rate }));
         let begun = clock::monotonic();
         let mut served = begun;
         loop {
             let answer = self.client.call(NODE, "Drain", request.clone()).await?;
-            let progress = Value::facts(&answer, self.format.spelling())?;
-            let left =
-                progress.number("sessions_left").or_else(|| progress.number("sessionsLeft")).unwrap_or(0);
+            let left = sessions_left(&answer);
             match wait {
                 Some(limit) if left > 0 && begun.elapsed() < limit => {
-                    if self.serves(node).await? {
+                    if self.node_details(node).await?.serving {
                         served = clock::monotonic();
                     } else if served.elapsed() > LOST_MAX {
                         // The node drops its clients by itself, and cannot report that to the cluster.
@@ -239,6 +238,10 @@ impl CommandContext {
             }
         }
     }
+}
+
+fn sessions_left(progress: &DynamicMessage) -> u64 {
+    progress.get_field_by_name("sessions_left").and_then(|count| count.as_u64()).unwrap_or(0)
 }
 
 fn name(node: &OptionalNode) -> &str {

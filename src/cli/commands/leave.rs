@@ -1,8 +1,13 @@
 //! `rookery node leave`: drains a node and removes it from the cluster permanently.
+//!
+//! For an operator, the command runs a [`preflight`] check, and a failure is followed by an [`undo`]. As a Kubernetes
+//! hook it does neither, because the pod stops in any case.
 
 mod hold;
+mod preflight;
 mod replicas;
 mod retry;
+mod undo;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,7 +23,6 @@ use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
 use crate::kubernetes::{self, PodFate};
 use crate::output::note;
-use crate::output::value::Value;
 
 /// Retry delay.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -40,61 +44,93 @@ pub(super) struct Leave<'a> {
     pub(super) data_dir: Option<&'a Path>,
     /// Whether to ask for confirmation.
     pub(super) confirmed: Confirmed,
+    /// Whether the command runs as a Kubernetes preStop hook.
+    pub(super) if_scaled_down: bool,
 }
 
 impl CommandContext {
     /// Drains the node at the endpoint and removes it from its cluster. With `if_scaled_down`, removes it only if
     /// Kubernetes is scaling its pod away. If the pod will be recreated, waits until the cluster can tolerate its
     /// absence.
-    pub(super) async fn leave(&mut self, leave: &Leave<'_>, if_scaled_down: bool) -> Result<(), CliError> {
+    pub(super) async fn leave(&mut self, leave: &Leave<'_>) -> Result<(), CliError> {
         let begun = clock::monotonic();
-        let patience = QUERY_TIMEOUT.min(leave.limit / 4);
-        // Only the hook retries. An interactive user should see a failure immediately.
-        let target = self.own_node(if if_scaled_down { patience } else { Duration::ZERO }).await?;
-        let node = target.name.clone();
-        let mut owner = None;
-        let fate = if if_scaled_down {
-            self.ask_kubernetes(&node, leave, patience).await
-        } else {
-            owner = self.check_directory(leave, &target).await.ok();
-            let question = format!(
-                "{node} will leave its cluster permanently, and its clients will have to reconnect to other \
-                     nodes. Continue?"
-            );
-            leave.confirmed.ask(&question)?;
-            PodFate::Surplus
-        };
-        self.report_progress(leave, &format!("{node} is waiting for its clients to disconnect")).await;
-        let drained = self.drain_with_retries(&node, leave, begun).await;
-        if let Err(error) = &drained {
-            self.report_progress(leave, &error.to_string()).await;
+        if leave.if_scaled_down {
+            return self.leave_if_scaled_down(leave, begun).await;
         }
+        // Only the hook retries this call. An interactive user should see a wrong endpoint immediately.
+        let node = &self.endpoint_node().await?;
+        let owner = self.check_directory(leave, node).await.ok();
+        leave.confirmed.ask(&format!(
+            "{node} will leave its cluster permanently, and its clients will have to reconnect to other nodes. \
+             Continue?"
+        ))?;
+        let details = self.wait_until_removable(node, leave, begun).await?;
+        if !details.removed {
+            let changes = self.announce_changes(node, details.draining).await?;
+            // Clients that outlast the timeout do not prevent the removal, which disconnects them.
+            let _reported = self.drain_and_report(node, leave, begun).await;
+            self.hand_over_replicas(node, leave, begun).await;
+            if let Err(error) = self.remove_with_retries(node, leave, begun).await {
+                self.undo_leave(node, changes, &error).await;
+                return Err(error);
+            }
+        }
+        self.mark_departed(node, leave, owner).await
+    }
+
+    async fn leave_if_scaled_down(&mut self, leave: &Leave<'_>, begun: Instant) -> Result<(), CliError> {
+        let patience = QUERY_TIMEOUT.min(leave.limit / 4);
+        let node = &self.own_node(patience).await?;
+        let fate = self.ask_kubernetes(node, leave, patience).await;
+        let drained = self.drain_and_report(node, leave, begun).await;
         if fate == PodFate::Returns {
-            self.wait_for_others(&node, leave, begun).await;
-            self.wait_for_replicas(&node, leave, begun).await;
+            self.wait_for_others(node, leave, begun).await;
+            self.wait_for_replicas(node, leave, begun).await;
         }
         if matches!(fate, PodFate::Returns | PodFate::Stopped) {
             drained?;
-            self.report_progress(leave, &format!("{node} is drained and stays a member")).await;
+            self.report_progress(node, leave, &format!("{node} is drained and stays a member")).await;
             return Ok(());
         }
-        if owner.is_none() {
-            // The hook checks only now, so that the check never delays a drain.
-            owner = self.check_directory(leave, &target).await.ok();
-        }
+        // The hook checks only now, so that the check never delays a drain.
+        let owner = self.check_directory(leave, node).await.ok();
         if fate == PodFate::Dispensable {
             let brief = Leave { limit: leave.limit.min(begun.elapsed() + DISPENSABLE_MAX), ..*leave };
-            if self.remove_with_retries(&node, &brief, begun).await.is_err() {
+            if self.remove_with_retries(node, &brief, begun).await.is_err() {
                 return Ok(());
             }
         } else {
-            self.hand_over_replicas(&node, leave, begun).await;
-            self.remove_with_retries(&node, leave, begun).await?;
+            self.hand_over_replicas(node, leave, begun).await;
+            self.remove_with_retries(node, leave, begun).await?;
         }
+        self.mark_departed(node, leave, owner).await
+    }
+
+    async fn drain_and_report(
+        &mut self,
+        node: &EndpointNode,
+        leave: &Leave<'_>,
+        begun: Instant,
+    ) -> Result<(), CliError> {
+        self.report_progress(node, leave, &format!("{node} is waiting for its clients to disconnect")).await;
+        let drained = self.drain_with_retries(node, leave, begun).await;
+        if let Err(error) = &drained {
+            self.report_progress(node, leave, &error.to_string()).await;
+        }
+        drained
+    }
+
+    /// Marks the data directory of the removed node. `owner` is `None` if the earlier check of the directory failed.
+    async fn mark_departed(
+        &mut self,
+        node: &EndpointNode,
+        leave: &Leave<'_>,
+        owner: Option<DirectoryOwner>,
+    ) -> Result<(), CliError> {
         note(&format!("{node} was removed from its cluster"));
         let owner = match owner {
             Some(owner) => owner,
-            None => self.check_directory(leave, &target).await.map_err(|error| {
+            None => self.check_directory(leave, node).await.map_err(|error| {
                 CliError::NotDone(format!(
                     "the data directory was not marked, because its node is unknown: {error}; run the command again"
                 ))
@@ -102,7 +138,7 @@ impl CommandContext {
         };
         match (leave.data_dir, owner) {
             (Some(data_dir), DirectoryOwner::SameNode(identity)) => {
-                departure::mark(data_dir, &node, &identity).map_err(|error| CliError::File {
+                departure::mark(data_dir, &node.name, &identity).map_err(|error| CliError::File {
                     action: "mark",
                     path: data_dir.to_owned(),
                     error,
@@ -134,8 +170,14 @@ impl CommandContext {
         Ok(owner)
     }
 
-    async fn ask_kubernetes(&mut self, node: &str, leave: &Leave<'_>, patience: Duration) -> PodFate {
+    async fn ask_kubernetes(
+        &mut self,
+        node: &EndpointNode,
+        leave: &Leave<'_>,
+        patience: Duration,
+    ) -> PodFate {
         self.report_progress(
+            node,
             leave,
             &format!("{node} is asking Kubernetes whether its pod will be recreated"),
         )
@@ -143,7 +185,7 @@ impl CommandContext {
         match kubernetes::fate(patience).await {
             Ok(fate) => fate,
             Err(error) => {
-                self.report_progress(leave, &format!("{error}; the node stays a member")).await;
+                self.report_progress(node, leave, &format!("{error}; the node stays a member")).await;
                 error.assumed_fate()
             }
         }
@@ -152,20 +194,30 @@ impl CommandContext {
     /// Removes the node from its cluster, retrying until the command's timeout.
     async fn remove_with_retries(
         &mut self,
-        node: &str,
+        node: &EndpointNode,
         leave: &Leave<'_>,
         begun: Instant,
     ) -> Result<(), CliError> {
+        if self.is_removed(node).await {
+            return Ok(());
+        }
+        // `RemoveMember` rejects an empty name, and older releases ignore the ID.
+        let request = json!({ "node": node.name, "node_id": node.id });
         loop {
-            match self.client.call(CLUSTER, "RemoveMember", json!({ "node": node })).await {
+            match self.client.call(CLUSTER, "RemoveMember", request.clone()).await {
                 Ok(_) => return Ok(()),
                 // The removal disconnects the node from the cluster, so the response may be lost.
-                Err(_) if self.is_removed().await => return Ok(()),
-                Err(error) if is_retryable(&error) && begun.elapsed() < leave.limit => {
-                    self.report_progress(leave, &format!("{error}; trying again")).await;
+                Err(_) if self.is_removed(node).await => return Ok(()),
+                Err(error)
+                    if is_retryable(&error)
+                        && begun.elapsed() < leave.limit
+                        && self.prepare_retry(node, leave).await =>
+                {
+                    self.report_progress(node, leave, &format!("{error}; trying again")).await;
                 }
                 Err(error) => {
-                    self.report_progress(leave, &format!("{node} stays a member: {error}")).await;
+                    let outcome = if undo::is_refusal(&error) { "stays" } else { "may still be" };
+                    self.report_progress(node, leave, &format!("{node} {outcome} a member: {error}")).await;
                     return Err(error);
                 }
             }
@@ -173,10 +225,24 @@ impl CommandContext {
         }
     }
 
+    /// Handles the effects of other nodes that leave at the same time. Returns false if they have all left, so that
+    /// further attempts would only prolong an outage.
+    async fn prepare_retry(&mut self, node: &EndpointNode, leave: &Leave<'_>) -> bool {
+        if leave.if_scaled_down {
+            return true;
+        }
+        let Ok(status) = self.typed_cluster_status().await else { return true };
+        if status.leader == node.name {
+            // A drain gives up leadership only once, and another draining node may have handed it back. If this call
+            // fails, the next removal reports that the node is the leader.
+            let _ = self.client.call(CLUSTER, "TransferLeadership", json!({})).await;
+        }
+        status.nodes.iter().any(|other| other.id != node.id)
+    }
+
     /// Whether the node knows that it was removed.
-    async fn is_removed(&mut self) -> bool {
-        let details = self.client.call(NODE, "GetStatus", json!({})).await;
-        let details = details.and_then(|details| Value::facts(&details, self.format.spelling()));
-        details.is_ok_and(|details| matches!(details.get("removed"), Some(Value::Bool(true))))
+    async fn is_removed(&mut self, node: &EndpointNode) -> bool {
+        let details = self.node_details(node.selector()).await;
+        details.is_ok_and(|it| it.removed && it.status.is_some_and(|status| status.id == node.id))
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::health::nodes;
+use super::health::{is_serving, nodes};
 use super::{CLUSTER, CommandContext};
 use crate::arguments::cluster::Confirmed;
 use crate::error::CliError;
@@ -16,9 +16,12 @@ impl CommandContext {
         // The server rejects an empty name.
         if confirmed.must_ask() && !node.is_empty() {
             let status = self.status_of_all().await?;
-            let is_meant = |found: &&Value| found.text("name") == name;
-            let serves = |found: &&Value| matches!(found.text("state"), "leader" | "follower" | "learner");
-            if let Some(found) = nodes(&status).iter().find(is_meant).filter(serves) {
+            let named: Vec<_> = nodes(&status).iter().filter(|it| it.text("name") == node).collect();
+            let meant = match named[..] {
+                [] => nodes(&status).iter().find(|it| it.number("id") == node.parse().ok()),
+                [first, ..] => Some(first),
+            };
+            if let Some(found) = meant.filter(|it| is_serving(it)) {
                 let sessions = found.number("sessions").unwrap_or(0);
                 confirmed.ask(&format!(
                     "{name} is still serving {sessions} sessions, which will all disconnect at once; run \

@@ -1,5 +1,6 @@
 //! Finds out which node a command acts on, and whether a data directory belongs to that node.
 
+use std::fmt;
 use std::path::Path;
 
 use rookery_engine::store::{MemberIdentity, STORAGE_DIRECTORY};
@@ -18,12 +19,54 @@ pub struct EndpointNode {
     pub name: String,
 }
 
+impl EndpointNode {
+    /// An empty name selects the endpoint's node in every release. The ID keeps a command on that node if a load
+    /// balancer sends a later connection elsewhere.
+    pub(super) fn selector(&self) -> NodeSelector<'static> {
+        NodeSelector { node: "", node_id: self.id }
+    }
+}
+
+impl fmt::Display for EndpointNode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.name)
+    }
+}
+
+/// The fields of a request that select a node.
+#[derive(Clone, Copy)]
+pub(super) struct NodeSelector<'a> {
+    node: &'a str,
+    node_id: u64,
+}
+
+impl<'a> NodeSelector<'a> {
+    /// The name or ID that the user has typed.
+    pub(super) fn argument(node: &'a str) -> Self {
+        Self { node, node_id: 0 }
+    }
+
+    /// Adds the selector to the other fields of a request.
+    pub(super) fn request(self, mut fields: serde_json::Value) -> serde_json::Value {
+        fields["node"] = self.node.into();
+        fields["node_id"] = self.node_id.into();
+        fields
+    }
+}
+
 /// Whose data a directory holds, compared with the node at the endpoint.
 pub enum DirectoryOwner {
     SameNode(MemberIdentity),
     OtherNode(MemberIdentity),
     /// The directory holds no node's data. It may only supply a token and a CA.
     Nobody,
+}
+
+/// Whether a node counts toward the quorum. A drained node still votes.
+pub fn is_working_voter(node: &pb::NodeStatus) -> bool {
+    node.role == "voter"
+        && !matches!(node.state.as_str(), "unreachable" | "fenced")
+        && node.problems.iter().all(|problem| problem.kind != "fenced")
 }
 
 impl CommandContext {
@@ -38,6 +81,15 @@ impl CommandContext {
         }
     }
 
+    /// The status of every node.
+    pub async fn typed_cluster_status(&mut self) -> Result<pb::ClusterStatus, CliError> {
+        typed(&self.client.call(CLUSTER, "GetStatus", json!({})).await?)
+    }
+
+    pub(super) async fn node_details(&mut self, node: NodeSelector<'_>) -> Result<pb::NodeDetails, CliError> {
+        typed(&self.client.call(NODE, "GetStatus", node.request(json!({}))).await?)
+    }
+
     /// Compares the node ID and the cluster ID. Every release reports both, even on a node that was removed.
     pub async fn owner_of(
         &mut self,
@@ -48,12 +100,8 @@ impl CommandContext {
         let Some(stored) = stored.map_err(|error| CliError::NotDone(error.to_string()))? else {
             return Ok(DirectoryOwner::Nobody);
         };
-        if stored.node_id == node.id {
-            let cluster: pb::ClusterStatus =
-                typed(&self.client.call(CLUSTER, "GetStatus", json!({})).await?)?;
-            if cluster.cluster_id == stored.cluster_id {
-                return Ok(DirectoryOwner::SameNode(stored));
-            }
+        if stored.node_id == node.id && self.typed_cluster_status().await?.cluster_id == stored.cluster_id {
+            return Ok(DirectoryOwner::SameNode(stored));
         }
         Ok(DirectoryOwner::OtherNode(stored))
     }

@@ -8,6 +8,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
+use super::node_target::NodeSelector;
 use crate::arguments::Format;
 use crate::arguments::cluster::EvacuateArguments;
 use crate::arguments::queue::PartitionCommand;
@@ -136,37 +137,79 @@ impl CommandContext {
         typed(&self.client.call(PARTITIONS, "List", json!({})).await?)
     }
 
-    /// Starts evacuating a node and returns its name. A duration of 0 means indefinitely, and `None` cancels.
+    /// Starts evacuating a node and returns its name and ID. A duration of 0 means indefinitely, and `None` cancels.
     pub(super) async fn set_evacuated(
         &mut self,
-        node: &str,
+        node: NodeSelector<'_>,
         duration_s: Option<u64>,
-    ) -> Result<String, CliError> {
+    ) -> Result<pb::EvacuateNodeResponse, CliError> {
         let seconds = duration_s.map_or(0, |seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
-        let request = json!({ "node": node, "cancel": duration_s.is_none(), "duration_s": seconds });
-        Ok(typed::<pb::EvacuateNodeResponse>(&self.client.call(NODE, "Evacuate", request).await?)?.node)
+        let request = node.request(json!({ "cancel": duration_s.is_none(), "duration_s": seconds }));
+        typed(&self.client.call(NODE, "Evacuate", request).await?)
     }
 
     /// `rookery node evacuate`. All nodes are marked first, so that no replica moves from one of them to another.
     pub(super) async fn evacuate(&mut self, arguments: &EvacuateArguments) -> Result<(), CliError> {
         let EvacuateArguments { nodes, cancel, duration, no_wait, timeout } = arguments;
-        let (own, mut names) = ([String::new()], Vec::new());
-        for node in if nodes.is_empty() { &own[..] } else { nodes } {
-            names.push(self.set_evacuated(node, (!cancel).then(|| duration.unwrap_or(0).into())).await?);
-        }
+        let own = [String::new()];
+        let nodes = if nodes.is_empty() { &own[..] } else { nodes };
+        let marked = self.set_all_evacuated(nodes, (!cancel).then(|| duration.unwrap_or(0).into())).await?;
+        let names: Vec<_> = marked.iter().map(|it| it.node.as_str()).collect();
         let action = if *cancel { "cancelled the evacuation of" } else { "evacuating" };
         crate::output::remark(&format!("{action} {}", names.join(", ")));
         if !(*cancel || *no_wait) {
-            self.wait_until_evacuated(&names, Duration::from_secs(*timeout)).await?;
+            self.wait_until_evacuated(&marked, Duration::from_secs(*timeout)).await?;
         }
         print_object(self.format, &Value::Object(Vec::new()))
     }
 
-    async fn wait_until_evacuated(&mut self, names: &[String], limit: Duration) -> Result<(), CliError> {
+    /// If one node is refused, cancels the evacuations that this call has begun.
+    async fn set_all_evacuated(
+        &mut self,
+        nodes: &[String],
+        duration_s: Option<u64>,
+    ) -> Result<Vec<pb::EvacuateNodeResponse>, CliError> {
+        let before = match duration_s {
+            Some(_) if nodes.len() > 1 => Some(self.partitions().await?),
+            _ => None,
+        };
+        let mut marked: Vec<pb::EvacuateNodeResponse> = Vec::new();
+        for node in nodes {
+            let result = self.set_evacuated(NodeSelector::argument(node), duration_s).await;
+            if let (Err(_), Some(before)) = (&result, &before) {
+                for (earlier, it) in nodes.iter().zip(&marked) {
+                    // Without partitions, the list does not show whether the node was evacuated before.
+                    if before.nodes.is_empty() || is_evacuated(before, it.node_id, &it.node) {
+                        note(&format!("{} stays evacuated until `rookery node evacuate --cancel`", it.node));
+                    } else {
+                        self.undo_evacuation(NodeSelector::argument(earlier), &it.node).await;
+                    }
+                }
+            }
+            marked.push(result?);
+        }
+        Ok(marked)
+    }
+
+    /// Cancels an evacuation that a failed command has begun, or says how to.
+    pub(super) async fn undo_evacuation(&mut self, node: NodeSelector<'_>, name: &str) {
+        match self.set_evacuated(node, None).await {
+            Ok(_) => note(&format!("cancelled the evacuation of {name}")),
+            Err(error) => note(&format!(
+                "warning: {name} may still be evacuated: {error}; run `rookery node evacuate --cancel` for that node"
+            )),
+        }
+    }
+
+    async fn wait_until_evacuated(
+        &mut self,
+        nodes: &[pb::EvacuateNodeResponse],
+        limit: Duration,
+    ) -> Result<(), CliError> {
         let (begun, mut told) = (clock::monotonic(), 0);
         loop {
             let list = self.partitions().await?;
-            let left = replicas_on(&list, names);
+            let left = nodes.iter().map(|it| replicas_on(&list, it.node_id, &it.node)).sum();
             if left == 0 {
                 if list.partitions.iter().any(|partition| partition.wanted.len() < 3) {
                     note(
@@ -175,6 +218,11 @@ impl CommandContext {
                     );
                 }
                 return Ok(());
+            }
+            if told == 0 {
+                note(
+                    "the evacuation continues if you interrupt this command; repeat it with --cancel to undo it",
+                );
             }
             let text = format!("{} left", counted(left, "replica"));
             if begun.elapsed() >= limit {
@@ -189,9 +237,18 @@ impl CommandContext {
     }
 }
 
-/// How many replicas these nodes have.
-pub(super) fn replicas_on(list: &pb::ListPartitionsResponse, names: &[String]) -> u64 {
-    list.nodes.iter().filter(|node| names.contains(&node.name)).map(|node| u64::from(node.replicas)).sum()
+/// Finds a node by its ID, or by its name if the server is too old to report IDs.
+fn find_node<'a>(list: &'a pb::ListPartitionsResponse, id: u64, name: &str) -> Option<&'a pb::PartitionNode> {
+    list.nodes.iter().find(|node| if node.id == 0 || id == 0 { node.name == name } else { node.id == id })
+}
+
+/// How many replicas the node has.
+pub(super) fn replicas_on(list: &pb::ListPartitionsResponse, id: u64, name: &str) -> u64 {
+    find_node(list, id, name).map_or(0, |node| node.replicas.into())
+}
+
+pub(super) fn is_evacuated(list: &pb::ListPartitionsResponse, id: u64, name: &str) -> bool {
+    find_node(list, id, name).is_some_and(|node| node.role == "evacuated")
 }
 
 /// Describes the data loss that a recovery causes.
@@ -237,7 +294,7 @@ fn partition_row(partition: pb::Partition) -> Value {
     ])
 }
 
-fn node_row(pb::PartitionNode { name, zone, role, replicas, wanted, leads }: pb::PartitionNode) -> Value {
+fn node_row(pb::PartitionNode { name, zone, role, replicas, wanted, leads, .. }: pb::PartitionNode) -> Value {
     let [replicas, wanted, leads] = [replicas, wanted, leads].map(|count| count.to_string());
     texts([
         ("name", name),

@@ -8,6 +8,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 
 use super::Leave;
 use crate::commands::CommandContext;
+use crate::commands::node_target::EndpointNode;
 use crate::commands::partition::{MOVE_POLL, replicas_on};
 use crate::output::counted;
 
@@ -17,21 +18,29 @@ const EVACUATION_MARGIN: Duration = Duration::from_secs(90);
 impl CommandContext {
     /// Moves the node's replicas to other nodes. Reserves a quarter of the timeout for the removal, which is rejected
     /// if partitions still need the node's replicas.
-    pub(super) async fn hand_over_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
-        let (names, mut is_marked) = ([node.to_owned()], false);
+    pub(super) async fn hand_over_replicas(
+        &mut self,
+        node: &EndpointNode,
+        leave: &Leave<'_>,
+        begun: Instant,
+    ) {
+        let mut is_marked = false;
         while begun.elapsed() < leave.limit.mul_f32(0.75) {
             // Releases without queues lack this method.
             let Ok(list) = self.partitions().await else { return };
-            let left = replicas_on(&list, &names);
+            let left = replicas_on(&list, node.id, &node.name);
             if left == 0 {
                 return;
             }
             if !std::mem::replace(&mut is_marked, true) {
                 let duration = leave.limit + EVACUATION_MARGIN;
-                if let Err(error) = self.set_evacuated(node, Some(duration.as_secs())).await {
-                    return self.report_progress(leave, &format!("{node} keeps its replicas: {error}")).await;
+                if let Err(error) = self.set_evacuated(node.selector(), Some(duration.as_secs())).await {
+                    return self
+                        .report_progress(node, leave, &format!("{node} keeps its replicas: {error}"))
+                        .await;
                 }
                 self.report_progress(
+                    node,
                     leave,
                     &format!("{node} is waiting until its {} have moved", counted(left, "replica")),
                 )
@@ -42,10 +51,11 @@ impl CommandContext {
     }
 
     /// Waits until no partition would pause without the node, or until the command's timeout.
-    pub(super) async fn wait_for_replicas(&mut self, node: &str, leave: &Leave<'_>, begun: Instant) {
+    pub(super) async fn wait_for_replicas(&mut self, node: &EndpointNode, leave: &Leave<'_>, begun: Instant) {
         let mut is_told = false;
         while let Ok(list) = self.partitions().await {
-            let needy = list.partitions.iter().filter(|partition| needs(partition, node)).count() as u64;
+            let needy =
+                list.partitions.iter().filter(|partition| needs(partition, &node.name)).count() as u64;
             if needy == 0 {
                 return;
             }
@@ -53,6 +63,7 @@ impl CommandContext {
             if begun.elapsed() >= leave.limit {
                 return self
                     .report_progress(
+                        node,
                         leave,
                         &format!("{node} is stopping although {needy} will pause without it"),
                     )
@@ -60,6 +71,7 @@ impl CommandContext {
             }
             if !std::mem::replace(&mut is_told, true) {
                 self.report_progress(
+                    node,
                     leave,
                     &format!("{node} is waiting for other replicas of {needy} to catch up"),
                 )

@@ -21,10 +21,10 @@ const NOTE_MAX: usize = 1000;
 
 impl CommandContext {
     /// Writes a message to standard error and, if reachable, to the node's log. Also starts draining the node.
-    pub(super) async fn report_progress(&mut self, leave: &Leave<'_>, text: &str) {
+    pub(super) async fn report_progress(&mut self, node: &EndpointNode, leave: &Leave<'_>, text: &str) {
         note(text);
         let text: String = text.chars().take(NOTE_MAX).collect();
-        let request = json!({ "sessions_per_second": leave.rate, "note": text });
+        let request = node.selector().request(json!({ "sessions_per_second": leave.rate, "note": text }));
         // Best effort: the node may be unreachable.
         let _ = self.client.call(NODE, "Drain", request).await;
     }
@@ -55,12 +55,15 @@ impl CommandContext {
     /// Drains the node, retrying until the command's timeout.
     pub(super) async fn drain_with_retries(
         &mut self,
-        node: &str,
+        node: &EndpointNode,
         leave: &Leave<'_>,
         begun: Instant,
     ) -> Result<(), CliError> {
         loop {
-            match self.drain(node, leave.rate, Some(leave.limit.saturating_sub(begun.elapsed()))).await {
+            match self
+                .drain(node.selector(), leave.rate, Some(leave.limit.saturating_sub(begun.elapsed())))
+                .await
+            {
                 Err(error) if is_retryable(&error) && begun.elapsed() < leave.limit => {
                     note(&format!("{error}; trying again"));
                     self.pause_and_reconnect().await;

@@ -1,0 +1,142 @@
+//! Checks that the cluster can do without a node, before `node leave` disconnects any client.
+//!
+//! The check uses the cluster status, which every release reports. The leader still decides on the removal itself.
+
+use std::time::Instant;
+
+use rookery_proto::rookery::admin::v1 as pb;
+use tonic::Code;
+
+use super::Leave;
+use super::retry::is_retryable;
+use crate::commands::CommandContext;
+use crate::commands::node_target::{EndpointNode, is_working_voter};
+use crate::error::CliError;
+use crate::output::note;
+
+/// The first release that removes a member by its ID.
+const RELEASE_WITH_NODE_IDS: [u64; 2] = [0, 9];
+
+impl CommandContext {
+    /// Repeats the check until the command's timeout, and returns the node's state before any change.
+    pub(super) async fn wait_until_removable(
+        &mut self,
+        node: &EndpointNode,
+        leave: &Leave<'_>,
+        begun: Instant,
+    ) -> Result<pb::NodeDetails, CliError> {
+        let mut reported = String::new();
+        loop {
+            match self.check_removable(node).await {
+                Err(error) if is_retryable(&error) && begun.elapsed() < leave.limit => {
+                    if std::mem::replace(&mut reported, error.to_string()) != reported {
+                        note(&format!("{error}; trying again, and nothing is changed yet"));
+                    }
+                    self.pause_and_reconnect().await;
+                }
+                checked => {
+                    return checked
+                        .inspect_err(|_| note(&format!("{node} stays a member; nothing was changed")));
+                }
+            }
+        }
+    }
+
+    async fn check_removable(&mut self, node: &EndpointNode) -> Result<pb::NodeDetails, CliError> {
+        let details = self.node_details(node.selector()).await?;
+        if details.removed {
+            return Ok(details);
+        }
+        let nodes = self.typed_cluster_status().await?.nodes;
+        check_name(node, &nodes)?;
+        match quorum_obstacle(node, &nodes) {
+            Some(message) => Err(CliError::Refused {
+                code: Code::FailedPrecondition,
+                message,
+                fields: Vec::new(),
+                reason: String::new(),
+            }),
+            None => Ok(details),
+        }
+    }
+}
+
+/// An older release removes the first member with the given name, so that member must be the leaving node.
+fn check_name(node: &EndpointNode, nodes: &[pb::NodeStatus]) -> Result<(), CliError> {
+    let knows_ids = |it: &pb::NodeStatus| {
+        it.id == node.id
+            && it.version.split('.').map_while(|part| part.parse::<u64>().ok()).ge(RELEASE_WITH_NODE_IDS)
+    };
+    match nodes.iter().find(|it| it.name == node.name) {
+        Some(first) if first.id != node.id && !nodes.iter().any(knows_ids) => {
+            Err(CliError::NotDone(format!(
+                "the members with IDs {} and {} are both named {node}, and this node's release would remove the wrong \
+             one; set a unique node.name and restart this node first",
+                first.id, node.id
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A removal needs a majority of the voters, both with and without the node.
+fn quorum_obstacle(node: &EndpointNode, nodes: &[pb::NodeStatus]) -> Option<String> {
+    let voters: Vec<_> = nodes.iter().filter(|it| it.role == "voter").collect();
+    let remaining: Vec<_> = voters.iter().copied().filter(|it| it.id != node.id).collect();
+    if remaining.is_empty() {
+        let alone = if nodes.len() == 1 { "runs alone and " } else { "" };
+        return Some(format!("{node} {alone}is the last voter; a cluster needs one"));
+    }
+    let has_majority =
+        |set: &[&pb::NodeStatus]| 2 * set.iter().filter(|it| is_working_voter(it)).count() > set.len();
+    if has_majority(&voters) && has_majority(&remaining) {
+        return None;
+    }
+    let missing: Vec<_> =
+        voters.iter().filter(|it| !is_working_voter(it)).map(|it| it.name.as_str()).collect();
+    Some(format!(
+        "without {node} the voters would have no quorum; bring {} back first",
+        missing.join(" and ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn voters(states: &[&str]) -> Vec<pb::NodeStatus> {
+        let voter = |(state, id): (&&str, u64)| pb::NodeStatus {
+            id,
+            name: format!("n{id}"),
+            role: "voter".to_owned(),
+            state: (*state).to_owned(),
+            ..Default::default()
+        };
+        states.iter().zip(1..).map(voter).collect()
+    }
+
+    #[test]
+    fn a_node_may_leave_only_if_a_majority_remains() {
+        let node = EndpointNode { id: 1, name: "n1".to_owned() };
+        let obstacle = |states: &[&str]| quorum_obstacle(&node, &voters(states));
+        assert_eq!(obstacle(&["leader", "draining"]), None);
+        assert_eq!(obstacle(&["fenced", "leader", "follower"]), None);
+        assert_eq!(obstacle(&["leader", "follower", "follower", "unreachable"]), None);
+        assert!(obstacle(&["leader"]).unwrap().contains("last voter"));
+        assert!(obstacle(&["leader", "follower", "unreachable"]).unwrap().contains("bring n3 back"));
+    }
+
+    /// Regression: `node leave` removed another member with the same name.
+    #[test]
+    fn an_older_release_is_never_asked_to_remove_a_namesake() {
+        for (version, id, is_allowed) in
+            [("0.8.0", 1, true), ("0.8.0", 2, false), ("0.9.0", 2, true), ("0.10.1", 2, true)]
+        {
+            let mut nodes = voters(&["leader", "follower"]);
+            for node in &mut nodes {
+                (node.name, node.version) = ("n1".to_owned(), version.to_owned());
+            }
+            assert_eq!(check_name(&EndpointNode { id, name: "n1".to_owned() }, &nodes).is_ok(), is_allowed);
+        }
+    }
+}
