@@ -6,7 +6,20 @@ cases!(commands { all_are_classified, resources, files, membership });
 
 cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values, wildcards_in_rules });
 
-cases!(scripts { secrets_from_pipes, rejoin_with_the_clusters_endpoint });
+cases!(scripts { secrets_from_pipes, rejoin_with_the_clusters_endpoint, file_watchers, read_only_share });
+
+cases!(single_node { quota_record, held_format, recovered_partitions, deleted_certificate_in_use });
+
+cases!(members {
+    copied_name,
+    failed_leave,
+    rejoin_everywhere,
+    rejoin_after_a_crash,
+    rejoin_with_last_replicas,
+    replacement_quotas
+});
+
+cases!(random_operators { short, long });
 
 cases!(mounts { without_a_cache, with_a_cache });
 

@@ -1,7 +1,13 @@
 """The safeguards against mistakes must not break correct scripts."""
 
+import ctypes
+import os
+import struct
+
 from nodes import Node
 from stage import HOST, same, succeed
+
+IN_CLOSE_WRITE, IN_MOVED_TO = 0x08, 0x80
 
 
 def secrets_from_pipes(stage):
@@ -25,3 +31,31 @@ def rejoin_with_the_clusters_endpoint(stage):
     stage.environment["ROOKERY_DATA_DIR"] = str(stopped.data)
     assert "To undo" in member.run("node", "rejoin", "--endpoint", f"{HOST}:{member.ports['api']}")
     same(list(stage.folder.glob("*/rejoin")), [stopped.data / "rejoin"])
+
+
+def file_watchers(stage):
+    """A finished file raised only IN_CREATE, so scripts that copy backups off the machine missed it."""
+    node, directory, libc = Node(stage).up(), stage.folder / "watched", ctypes.CDLL(None)
+    directory.mkdir()
+    with open(libc.inotify_init1(os.O_NONBLOCK), "rb", buffering=0) as watcher:
+        assert libc.inotify_add_watch(watcher.fileno(), bytes(directory), IN_CLOSE_WRITE | IN_MOVED_TO) >= 0
+        node.run("backup", "create", directory / "backup")
+        node.run("export", "--out", directory / "fleet.yaml")
+        data, events = watcher.read(65536), set()
+    while data:
+        _, mask, _, length = struct.unpack_from("iIII", data)
+        events.add((data[16 : 16 + length].rstrip(b"\0").decode(), mask))
+        data = data[16 + length :]
+    names = {"backup", "fleet.yaml"}
+    same({(name, mask) for name in names for mask in (IN_CLOSE_WRITE, IN_MOVED_TO)} - events, set())
+    same({it.name for it in directory.iterdir()}, names)
+
+
+def read_only_share(stage):
+    """An encrypted backup could not be verified in a directory that the user cannot write."""
+    node, share, key = Node(stage).up(), stage.folder / "share", stage.file("key", "0123456789abcdef" * 2)
+    share.mkdir()
+    node.run("backup", "create", share / "backup", "--key-file", key)
+    share.chmod(0o500)
+    confined = ["setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override"] if os.geteuid() == 0 else []
+    succeed(*confined, stage.program, "backup", "verify", share / "backup", "--key-file", key, env=stage.environment)
