@@ -66,7 +66,7 @@ class Machine(Node):
     def return_to_old_data(self):
         """Runs the command in the log, which does nothing if the node has been admitted meanwhile."""
         self.shut_down()
-        command = re.findall(r"To return to it, stop this node, run `([^`]+)`", self.log.read_text())[-1]
+        command = re.findall(r"To return to it, stop this node, run `([^`\n]+)`", self.log.read_text())[-1]
         subprocess.run(["sh", "-c", command], check=False)
         self.start()
 

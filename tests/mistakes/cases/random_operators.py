@@ -32,6 +32,8 @@ class Operators:
     def __init__(self, stage, size):
         self.cluster, self.begun = OperatedCluster(stage, size), time.monotonic()
         self.nodes = self.cluster.nodes
+        # The threads must outlive each step, because the kernel kills a node when the thread that started it ends.
+        self.shell = stage.enter_context(concurrent.futures.ThreadPoolExecutor(size))
         # The intended name of each machine, and the machines that are configured with another's.
         self.names, self.misnamed = {it: it.name for it in self.nodes}, set()
 
@@ -84,8 +86,11 @@ class Operators:
             node.configure_name(self.names[node])
         self.restart(node, other, interrupt_s)
 
-    def replace(self, node, _other, _interrupt_s):
+    def replace(self, node, _other, interrupt_s):
+        """An impatient operator continues before the replacement is ready."""
         node.swap_disk()
+        if not interrupt_s:
+            node.wait_until(node.is_ready)
 
     def check_status(self, node):
         """The cluster may change between two calls, so only a contradiction that persists counts."""
@@ -154,16 +159,15 @@ class Operators:
             self.repair()
             del targets[1:]
         choices = [it for it in ACTIONS if it != "replace"] if targets[1:] and dice.random() < 0.3 else [action]
-        with concurrent.futures.ThreadPoolExecutor(size) as shell:
-            calls = []
-            for node in targets:
-                chosen, other = dice.choice(choices), dice.choice(self.nodes)
-                interrupt_s = dice.choice((None,) * 8 + (0.05, 0.2, 0.6, 1.5))
-                self.say(f"{chosen} {node.name} (second machine {other.name}, interruption {interrupt_s})")
-                calls.append(shell.submit(getattr(self, chosen), node, other, interrupt_s))
-            for call in calls:
-                call.result()
-            list(shell.map(self.check_status, dice.sample(self.nodes, 2)))
+        calls = []
+        for node in targets:
+            chosen, other = dice.choice(choices), dice.choice(self.nodes)
+            interrupt_s = dice.choice((None,) * 8 + (0.05, 0.2, 0.6, 1.5))
+            self.say(f"{chosen} {node.name} (second machine {other.name}, interruption {interrupt_s})")
+            calls.append(self.shell.submit(getattr(self, chosen), node, other, interrupt_s))
+        for call in calls:
+            call.result()
+        list(self.shell.map(self.check_status, dice.sample(self.nodes, 2)))
 
 
 def run(stage, seed, sizes, steps):
@@ -177,8 +181,8 @@ def run(stage, seed, sizes, steps):
 
 
 def short(stage):
-    """This seed replaces a node, rejoins all three at once, and then makes all three leave."""
-    run(stage, 902, sizes=[3], steps=3)
+    """This seed drains all three nodes, replaces one, and then rejoins all three at once."""
+    run(stage, 69925, sizes=[3], steps=3)
 
 
 def long(stage):
