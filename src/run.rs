@@ -81,6 +81,8 @@ fn sources(arguments: &ServeArguments) -> Sources {
         anonymous_username: arguments.anonymous_username.clone(),
         anonymous_password_file: path(&arguments.anonymous_password_file),
         anonymous_addresses: arguments.anonymous_addresses.clone(),
+        anonymous_any_username: arguments.anonymous_any_username,
+        anonymous_origins: arguments.anonymous_origins.clone(),
         tls_cert: path(&arguments.tls_cert),
         tls_key: path(&arguments.tls_key),
         tls_names: arguments.tls_names.clone(),

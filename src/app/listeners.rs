@@ -141,7 +141,8 @@ pub async fn open(
     let mut listeners =
         Listeners { addresses: Vec::new(), mqtt: Vec::new(), others: Vec::new(), stop, reload, audit_log };
     let mut counters: Vec<(&'static str, Arc<ListenerCounters>)> = Vec::new();
-    let websockets = Arc::new(WebSockets::new(config.listen.websocket_origins.clone()));
+    let anonymous_origins = config.security.anonymous.iter().flat_map(|it| it.origins.clone()).collect();
+    let websockets = Arc::new(WebSockets::new(config.listen.websocket_origins.clone(), anonymous_origins));
     let accept = Arc::new(ConnectionSpreader::new(parts, &websockets));
     for MqttListener { name, listener, admits_anonymous } in mqtt {
         if name == "mqtts" {

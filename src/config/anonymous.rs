@@ -14,6 +14,10 @@ pub struct AnonymousAccess {
     pub password_file: PathBuf,
     /// The addresses of `listen.mqtt` that admit anonymous clients. Empty means all of them.
     pub addresses: Vec<SocketAddr>,
+    /// Whether clients with unknown usernames are anonymous too.
+    pub accepts_any_username: bool,
+    /// The origins of the web pages that may be anonymous. If empty, all WebSocket clients need credentials.
+    pub origins: Vec<String>,
 }
 
 impl AnonymousAccess {

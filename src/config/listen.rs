@@ -23,7 +23,7 @@ impl ProblemList {
             mqtts: self.addresses("listen.mqtts", &raw.mqtts),
             mqtt: self.addresses("listen.mqtt", &raw.mqtt),
             proxies: self.networks("listen.proxies", &raw.proxies),
-            websocket_origins: raw.websocket_origins.iter().filter_map(|text| self.origin(text)).collect(),
+            websocket_origins: self.origins("listen.websocket_origins", &raw.websocket_origins),
             api: self.address("listen.api", &raw.api),
             ops: self.address("listen.ops", &raw.ops),
             peer: self.address("listen.peer", raw.peer.as_deref().unwrap_or(PEER_DEFAULT)),
@@ -76,6 +76,10 @@ impl ProblemList {
                     format!("must differ from {other}")
                 };
                 self.add(key, address, rule);
+            } else if let Some((other, earlier)) =
+                all[..position].iter().find(|(_, earlier)| overlap(*earlier, *address))
+            {
+                self.add(key, address, format!("needs another port, because {other} has {earlier}"));
             }
         }
     }
@@ -93,8 +97,12 @@ impl ProblemList {
         network
     }
 
+    pub(super) fn origins(&mut self, key: &str, texts: &Texts) -> Vec<String> {
+        texts.iter().filter_map(|text| self.origin(key, text)).collect()
+    }
+
     /// Validates an origin, and normalizes it to the form that browsers send.
-    fn origin(&mut self, text: &str) -> Option<String> {
+    fn origin(&mut self, key: &str, text: &str) -> Option<String> {
         let written = text.to_ascii_lowercase();
         let found = DEFAULT_PORTS.iter().find_map(|(scheme, port)| {
             let host = written.strip_prefix(scheme)?;
@@ -105,8 +113,15 @@ impl ProblemList {
         let origin = found.or_else(|| (text == "*").then(|| text.to_owned()));
         if origin.is_none() {
             let rule = "must be an origin without a path, such as https://console.example.com, or *";
-            self.add("listen.websocket_origins", text, rule);
+            self.add(key, text, rule);
         }
         origin
     }
+}
+
+/// Whether one address is a wildcard that includes the other. Linux cannot listen on both, but other systems can.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    cfg!(target_os = "linux")
+        && (one.port(), one.is_ipv4()) == (other.port(), other.is_ipv4())
+        && (one.ip().is_unspecified() || other.ip().is_unspecified())
 }

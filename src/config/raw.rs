@@ -46,6 +46,10 @@ pub struct Flags {
     pub anonymous_password_file: Option<String>,
     /// `--anonymous-addresses`
     pub anonymous_addresses: Option<String>,
+    /// `--anonymous-any-username`
+    pub anonymous_any_username: bool,
+    /// `--anonymous-origins`
+    pub anonymous_origins: Option<String>,
     /// `--tls-cert`
     pub tls_cert: Option<String>,
     /// `--tls-key`
@@ -115,9 +119,10 @@ fn apply_flags(raw: &mut Raw, flags: &Flags) {
         (&mut raw.listen.mqtts, &flags.mqtts),
         (&mut raw.listen.mqtt, &flags.mqtt),
         (&mut raw.security.anonymous_addresses, &flags.anonymous_addresses),
+        (&mut raw.security.anonymous_origins, &flags.anonymous_origins),
     ] {
-        if let Some(addresses) = flag {
-            *target = Texts::One(addresses.clone());
+        if let Some(list) = flag {
+            *target = Texts::One(list.clone());
         }
     }
     set(&mut raw.listen.api, &flags.api);
@@ -136,6 +141,7 @@ fn apply_flags(raw: &mut Raw, flags: &Flags) {
     set_optional(&mut raw.listen.peer, &flags.peer);
     set_optional(&mut raw.cluster.advertise_peer, &flags.advertise_peer);
     set_optional(&mut raw.cluster.join_secret_file, &flags.join_secret_file);
+    raw.security.anonymous_any_username |= flags.anonymous_any_username;
     if let Some(names) = &flags.tls_names {
         raw.security.tls_names.clone_from(names);
     }

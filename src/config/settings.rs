@@ -130,6 +130,10 @@ settings! {
         anonymous_password_file: Option<String> = None;
         /// The addresses of `listen.mqtt` that admit clients without credentials. Empty: all of them.
         anonymous_addresses: Texts = Texts::More(Vec::new());
+        /// Whether clients with unknown usernames are anonymous too on those addresses, whatever their password.
+        anonymous_any_username: bool = false;
+        /// Origins of web pages that may be anonymous on those addresses. Empty: WebSocket needs credentials.
+        anonymous_origins: Texts = Texts::More(Vec::new());
     }
 
     /// Limits of the message path.

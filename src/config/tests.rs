@@ -68,6 +68,31 @@ fn anonymous_addresses_must_be_plain_listeners() {
 }
 
 #[test]
+fn wider_anonymous_access_is_validated_and_announced() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("password");
+    std::fs::write(&file, "secret").expect("the file is written");
+    let login = format!("anonymous_username = \"lab\"\nanonymous_password_file = \"{}\"", file.display());
+    let with = |login: &str, line: &str| {
+        with_file(&format!("[listen]\nmqtt = \"127.0.0.1:1883\"\n[security]\n{login}\n{line}\n"))
+    };
+    assert_eq!(with(&login, "").expect("valid").notes.len(), 1);
+    for (line, note) in [
+        ("anonymous_any_username = true", "security.anonymous_any_username is on"),
+        ("anonymous_origins = \"*\"", "security.anonymous_origins is set: pages from any website"),
+    ] {
+        assert!(with(&login, line).expect("valid").notes[1].starts_with(note), "{line}");
+        let problems = with("", line).expect_err("no username").to_string();
+        assert!(problems.contains("needs security.anonymous_username too"), "{problems}");
+    }
+    for origin in ["null", "", "laps.lan", "http://laps.lan/", "http://*.lan"] {
+        let problems =
+            with(&login, &format!("anonymous_origins = {origin:?}")).expect_err(origin).to_string();
+        assert!(problems.contains("security.anonymous_origins: must be an origin"), "{problems}");
+    }
+}
+
+#[test]
 fn all_errors_are_reported_together_with_key_value_and_rule() {
     let flags = Flags {
         mqtt: Some("nonsense".into()),
@@ -294,6 +319,18 @@ fn two_listeners_cannot_share_an_address() {
     let problems =
         with_file("[listen]\nmqtts = \"127.0.0.1:9000\"\napi = \"127.0.0.1:9000\"\n").expect_err("same");
     assert!(problems.to_string().contains("listen.api: must differ from listen.mqtts"), "{problems}");
+}
+
+/// The node failed with "Address already in use", as if another process had the port.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_wildcard_address_cannot_share_its_port() {
+    let problems = with_file("[listen]\nmqtt = \"0.0.0.0:8080\"\n").expect_err("overlap").to_string();
+    assert!(
+        problems.contains("listen.ops: needs another port, because listen.mqtt has 0.0.0.0:8080"),
+        "{problems}"
+    );
+    with_file("[listen]\nmqtt = \"192.0.2.1:8080,[::]:8080\"\n").expect("these addresses do not overlap");
 }
 
 #[test]

@@ -22,6 +22,8 @@ use super::{
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
 const ANONYMOUS_ADDRESSES: &str = "security.anonymous_addresses";
+const ANONYMOUS_ANY_USERNAME: &str = "security.anonymous_any_username";
+const ANONYMOUS_ORIGINS: &str = "security.anonymous_origins";
 
 /// Converts the raw configuration to the typed one, or reports all of its errors.
 pub fn validate(raw: &Raw) -> Result<Config, Problems> {
@@ -279,8 +281,14 @@ impl ProblemList {
         {
             (Some(username), Some(file)) => (username, file),
             (None, None) => {
-                if let Some(address) = raw.security.anonymous_addresses.iter().next() {
-                    self.add(ANONYMOUS_ADDRESSES, address, format!("needs {USERNAME} too"));
+                for (key, value) in [
+                    (ANONYMOUS_ADDRESSES, raw.security.anonymous_addresses.iter().next()),
+                    (ANONYMOUS_ANY_USERNAME, raw.security.anonymous_any_username.then_some("true")),
+                    (ANONYMOUS_ORIGINS, raw.security.anonymous_origins.iter().next()),
+                ] {
+                    if let Some(value) = value {
+                        self.add(key, value, format!("needs {USERNAME} too"));
+                    }
                 }
                 return None;
             }
@@ -300,6 +308,8 @@ impl ProblemList {
             username: username.clone(),
             password_file: expand(Path::new(file)),
             addresses: self.anonymous_addresses(raw),
+            accepts_any_username: raw.security.anonymous_any_username,
+            origins: self.origins(ANONYMOUS_ORIGINS, &raw.security.anonymous_origins),
         };
         if let Err(error) = access.read_password() {
             self.add(PASSWORD_FILE, file, format!("cannot be used: {error}"));
@@ -322,17 +332,36 @@ impl ProblemList {
 
     /// Says that anonymous access is on, in the startup log and in `rookery doctor`.
     fn note_anonymous(&mut self, config: &Config) {
-        let Some(AnonymousAccess { username, addresses, .. }) = &config.security.anonymous else { return };
+        let Some(access) = &config.security.anonymous else { return };
+        if config.listen.mqtt.is_empty() {
+            self.notes
+                .push("security.anonymous_username has no effect, because listen.mqtt is off".to_owned());
+            return;
+        }
+        let AnonymousAccess { username, addresses, accepts_any_username, origins, .. } = access;
         let place = match addresses.is_empty() {
             true => "listen.mqtt".to_owned(),
             false => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or "),
         };
-        self.notes.push(match config.listen.mqtt.is_empty() {
-            true => "security.anonymous_username has no effect, because listen.mqtt is off".to_owned(),
-            false => format!(
-                "anonymous access is on: anyone who can reach {place} logs in as {username:?} without credentials"
-            ),
-        });
+        self.notes.push(format!(
+            "anonymous access is on: anyone who can reach {place} logs in as {username:?} without credentials"
+        ));
+        if *accepts_any_username {
+            self.notes.push(format!(
+                "{ANONYMOUS_ANY_USERNAME} is on: clients with unknown usernames, including deleted devices, are \
+                 anonymous too"
+            ));
+        }
+        if !origins.is_empty() {
+            let sites = match origins.iter().any(|origin| origin == "*") {
+                true => "any website".to_owned(),
+                false => origins.join(" or "),
+            };
+            self.notes.push(format!(
+                "{ANONYMOUS_ORIGINS} is set: pages from {sites}, and all WebSocket clients other than browsers, can \
+                 log in anonymously"
+            ));
+        }
     }
 
     fn file(&mut self, key: &str, value: &str) -> PathBuf {

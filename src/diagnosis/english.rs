@@ -391,6 +391,10 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "the username of anonymous clients is unknown",
             "Set security.anonymous_username to the ID of an existing broker namespace, device or registry.",
         ),
+        Refusal::AnonymousOrigin => (
+            "anonymous clients are not allowed from this origin",
+            "If you trust the page, add its scheme, host and port to security.anonymous_origins.",
+        ),
         Refusal::AnonymousWrongPassword => (
             "the password of anonymous clients is wrong or was removed",
             "Put a valid password of security.anonymous_username into security.anonymous_password_file.",

@@ -363,6 +363,10 @@ pub(super) fn refusal(refusal: Refusal) -> Option<(&'static str, &'static str)> 
             "логин анонимных клиентов не найден",
             "Укажите в security.anonymous_username идентификатор существующего брокера, устройства или реестра.",
         ),
+        Refusal::AnonymousOrigin => (
+            "анонимным клиентам с этим источником (Origin) вход запрещён",
+            "Если вы доверяете странице, добавьте её схему, хост и порт в security.anonymous_origins.",
+        ),
         Refusal::AnonymousWrongPassword => (
             "пароль анонимных клиентов неверен или удалён",
             "Запишите в security.anonymous_password_file действующий пароль для security.anonymous_username.",

@@ -1,5 +1,6 @@
 //! Clients without credentials, which log in with `security.anonymous_username`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use rookery_harness::client::{Client, Outcome};
@@ -18,6 +19,16 @@ const NOT_AUTHORIZED: u8 = 5;
 
 async fn code(site: &Site, connect: &Connect) -> u8 {
     Client::tcp(site.node.address("mqtt")).await.connect(connect).await
+}
+
+/// The CONNACK code for a WebSocket client without credentials.
+async fn websocket_code(address: SocketAddr, headers: &[&str]) -> u8 {
+    let mut socket = WebSocket::open(Wire::tcp(address).await.expect("the node listens"), headers).await;
+    socket.send(&frame(BINARY, &Connect::new("c").encode())).await;
+    let Packet::ConnAck { code, .. } = socket.packet().await else {
+        panic!("the first packet is not a CONNACK")
+    };
+    code
 }
 
 async fn until_refused_because(site: &Site, problem: &str) {
@@ -56,13 +67,11 @@ fn clients_without_credentials_get_the_configured_identity_on_the_plain_listener
 
         assert_eq!(code(&site, &Connect::new("named").login("guest", PASSWORD)).await, 0);
         assert_eq!(code(&site, &Connect::new("c").login("guest", "wrong")).await, BAD_CREDENTIALS);
+        assert_eq!(code(&site, &Connect::new("c").login("unknown", "any")).await, BAD_CREDENTIALS);
         let without_password = Connect { user_name: Some(b"guest".to_vec()), ..Connect::new("c") };
         assert_eq!(code(&site, &without_password).await, NOT_AUTHORIZED);
         assert_eq!(Client::tls_anonymous(&site.node).await.connect(&Connect::new("c")).await, NOT_AUTHORIZED);
-        let wire = Wire::tcp(site.node.address("mqtt")).await.expect("the node listens");
-        let mut socket = WebSocket::open(wire, &[]).await;
-        socket.send(&frame(BINARY, &Connect::new("c").encode())).await;
-        assert!(matches!(socket.packet().await, Packet::ConnAck { code: NOT_AUTHORIZED, .. }));
+        assert_eq!(websocket_code(site.node.address("mqtt"), &[]).await, NOT_AUTHORIZED);
         until("the log marks only anonymous logins", || {
             let log = site.must("device logs guest");
             log.contains("named") && log.matches("anonymous: true").count() == 2
@@ -88,15 +97,17 @@ fn clients_without_credentials_get_the_configured_identity_on_the_plain_listener
 
 /// Anonymous access covered every plain address, so a local listener without passwords also opened the network port.
 #[test]
-fn anonymous_access_can_be_limited_to_some_addresses() {
+fn anonymous_access_can_be_limited_to_some_addresses_and_origins() {
     let directory = janitor::new_directory("anonymous-");
     let file = directory.join("password");
     std::fs::write(&file, PASSWORD).expect("the directory is writable");
     let mut launch = Launch::new(Path::new(binary()), &directory.join("node"));
-    let flags = "--mqtt 127.0.0.1:0,127.0.0.2:0 --anonymous-addresses 127.0.0.2:0 --anonymous-username lab";
+    let flags = "--mqtt 127.0.0.1:0,127.0.0.2:0 --anonymous-addresses 127.0.0.2:0 --anonymous-username lab \
+                 --anonymous-any-username --anonymous-origins HTTP://Laps.lan:80";
     launch.arguments = flags.split(' ').map(str::to_owned).collect();
     launch.arguments.extend(["--anonymous-password-file".to_owned(), file.display().to_string()]);
     let site = Site { node: Node::launch(launch), folder: directory };
+    site.node.wait_for_log(|line| line.contains("pages from http://laps.lan,"), "the startup warning");
     site.must(&format!("broker create lab --id lab --password {PASSWORD}"));
     for (host, expected) in [("127.0.0.1:", NOT_AUTHORIZED), ("127.0.0.2:", 0)] {
         let lines = site.node.output().all();
@@ -110,6 +121,22 @@ fn anonymous_access_can_be_limited_to_some_addresses() {
                 Client::tcp(address).await.connect(&Connect::new("c").login("lab", PASSWORD)).await,
                 0
             );
+            let stranger = Connect::new("c").login("DVES_USER", "DVES_PASS");
+            assert_eq!(Client::tcp(address).await.connect(&stranger).await == 0, expected == 0, "{host}");
+            for (headers, expected) in [
+                (&[][..], expected),
+                (&["Origin: http://laps.lan"], expected),
+                (&["Origin: https://laps.lan"], NOT_AUTHORIZED),
+                (&["Origin: http://laps.lan:3000"], NOT_AUTHORIZED),
+                (&["Origin: http://laps.lan.example"], NOT_AUTHORIZED),
+                (&["Origin: http://laps.lan", "Origin: http://other.lan"], NOT_AUTHORIZED),
+                (&["Origin: null"], NOT_AUTHORIZED),
+                (&["Origin: "], NOT_AUTHORIZED),
+                // The same as `Host`.
+                (&["Origin: http://localhost"], NOT_AUTHORIZED),
+            ] {
+                assert_eq!(websocket_code(address, headers).await, expected, "{host} {headers:?}");
+            }
         });
     }
 }

@@ -40,6 +40,7 @@ cases!(http_authentication {
     wrong_passwords_wait_behind_other_addresses,
     a_hanging_service_delays_no_other_client,
 });
+cases!(anonymous { only_unknown_usernames, a_new_device_on_a_lagging_node, pages_of_listed_origins });
 cases!(existing_credentials {
     shared_secret,
     omitted_claims,

@@ -19,7 +19,8 @@ pub fn start(access: &AnonymousAccess, service: &Threads) -> Result<Arc<Anonymou
     let file = SecretFile::new(&access.password_file);
     let password =
         access.read_password().map_err(NodeStartError::system("security.anonymous_password_file"))?;
-    let login = Arc::new(AnonymousLogin::new(access.username.clone(), &password));
+    let login =
+        Arc::new(AnonymousLogin::new(access.username.clone(), &password, access.accepts_any_username));
     let reloading = reload(access.clone(), file, Arc::clone(&login));
     service.spawn(task::optional("anonymous password", reloading).boxed());
     Ok(login)

@@ -67,6 +67,12 @@ pub struct ServeArguments {
     /// Addresses of --mqtt that admit clients without credentials, comma-separated [default: all of them]
     #[arg(long, value_name = "ADDR")]
     pub anonymous_addresses: Option<String>,
+    /// Treat clients with unknown usernames as anonymous too, whatever their password
+    #[arg(long)]
+    pub anonymous_any_username: bool,
+    /// Origins of web pages that may be anonymous, comma-separated [default: WebSocket clients need credentials]
+    #[arg(long, value_name = "ORIGIN")]
+    pub anonymous_origins: Option<String>,
     /// Server certificate chain (PEM) [default: made from a private CA on the first start]
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,

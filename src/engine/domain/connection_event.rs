@@ -201,6 +201,8 @@ coded!(
         AnonymousUnknownLogin = "refused-anonymous-unknown-login",
         /// The client presented no credentials, and the password that is configured for such clients is wrong.
         AnonymousWrongPassword = "refused-anonymous-wrong-password",
+        /// A WebSocket client without credentials has an origin that `security.anonymous_origins` does not list.
+        AnonymousOrigin = "refused-anonymous-origin",
         /// The credential was removed.
         CredentialRemoved = "refused-credential-removed",
         /// The registry is disabled.

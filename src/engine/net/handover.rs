@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::transport::Stream;
 use super::websocket::{ClientStream, WebSockets};
-use crate::actors::shard::buffer::Transport;
+use crate::actors::shard::buffer::{AnonymousEligibility, Transport};
 use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;
 
@@ -28,8 +28,9 @@ impl Transport for ClientStream<Stream> {
         self.has_untrusted_origin()
     }
 
-    fn is_plain_tcp(&self) -> bool {
-        !self.stream().is_tls() && self.is_unframed()
+    fn anonymous_eligibility(&self) -> AnonymousEligibility {
+        // The TLS listener is often public, and its clients may have certificates.
+        if self.stream().is_tls() { AnonymousEligibility::Ineligible } else { self.anonymous_eligibility() }
     }
 
     fn refusal(&self) -> Option<Cause> {

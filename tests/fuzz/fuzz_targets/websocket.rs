@@ -5,6 +5,7 @@
 
 use std::io;
 
+use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::net::websocket::frames::{FrameEvent, Frames};
 use rookery_engine::net::websocket::request::{REQUEST_BYTES_MAX, answer};
 use tungstenite::Message;
@@ -23,7 +24,8 @@ pub fn fuzz(input: &[u8]) {
 }
 
 fn check_request(bytes: &[u8]) {
-    let Some(answer) = answer(bytes, &["https://fleet.example".to_owned()]) else {
+    let origins = vec!["https://fleet.example".to_owned()];
+    let Some(answer) = answer(bytes, &WebSockets::new(origins.clone(), origins)) else {
         return assert!(bytes.len() < REQUEST_BYTES_MAX, "a request must not grow for ever");
     };
     assert!(answer.length <= bytes.len());

@@ -10,7 +10,7 @@ use super::{ConnectionActor, Phase};
 use crate::actors::environment::Environment;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard;
-use crate::actors::shard::buffer::Transport;
+use crate::actors::shard::buffer::{AnonymousEligibility, Transport};
 use crate::actors::shard::link::Link;
 use crate::actors::shard::wheel::TICK_MS;
 use crate::domain::catalog::Catalog;
@@ -89,6 +89,14 @@ fn begin(
 }
 
 impl ConnectionActor {
+    /// Both the listener and the transport must allow an anonymous login.
+    pub(super) fn anonymous_eligibility(&self) -> AnonymousEligibility {
+        match self.admits_anonymous {
+            true => self.link.transport.borrow().anonymous_eligibility(),
+            false => AnonymousEligibility::Ineligible,
+        }
+    }
+
     /// Raises the size limit of CONNECT once, if the cluster accepts JWTs. Returns whether the limit changed.
     #[cold]
     pub(super) fn make_room_for_jwt(&mut self) -> bool {

@@ -224,7 +224,7 @@ impl ConnectionActor {
                 .map(Into::into),
             token: self.token.clone(),
             has_untrusted_origin: self.link.transport.borrow().has_untrusted_origin(),
-            may_be_anonymous: self.admits_anonymous && self.link.transport.borrow().is_plain_tcp(),
+            anonymous: self.anonymous_eligibility(),
             peer: self.peer,
         };
         let has_options = packet.version.has_properties() || announces_bridge(frame);

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 
-use futures::future::{Either, FutureExt as _, select};
+use futures::future::{Either, select};
 use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
@@ -20,6 +20,7 @@ use crate::actors::session::external::{
     CATCH_UP_MAX, ExternalLogin, ExternalLogins, IdentityResolver, PasswordRequest,
 };
 use crate::actors::session::provisioner::{Provisioner, ProvisioningRefusal};
+use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::clock;
 use crate::domain::catalog::Catalog;
 use crate::domain::catalog::admission::{self, NotAdmitted};
@@ -72,19 +73,8 @@ pub struct LoginAttempt {
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
     /// so a certificate alone says nothing about who wrote the page.
     pub has_untrusted_origin: bool,
-    /// Whether the listener admits anonymous clients, and the client uses neither TLS nor WebSocket. Any web page can
-    /// open a WebSocket to a private network, and the TLS listener is often public.
-    pub may_be_anonymous: bool,
+    pub anonymous: AnonymousEligibility,
     pub peer: SocketAddr,
-}
-
-impl LoginAttempt {
-    /// Whether the client may log in anonymously. Some libraries send empty strings when no credentials are set.
-    fn is_anonymous(&self) -> bool {
-        self.may_be_anonymous
-            && self.username.as_ref().is_none_or(String::is_empty)
-            && self.password.as_ref().is_none_or(|password| password.is_empty())
-    }
 }
 
 /// How a client has authenticated.
@@ -95,8 +85,8 @@ pub enum LoginMethod {
     Token(TokenId),
     /// Through an issuer or authenticator.
     External(Box<ExternalLogin>),
-    /// Without credentials, through the password of the [`AnonymousLogin`].
-    Anonymous,
+    /// Through the password of the [`AnonymousLogin`]. Has the text that marks the login in the connection log.
+    Anonymous(SmolStr),
 }
 
 /// An authenticated client.
@@ -141,7 +131,9 @@ impl LoginRefusal {
     pub fn public_reason(&self) -> &'static str {
         match self.why {
             Refusal::AuthenticatorDenied => WRONG_LOGIN,
-            Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword => NO_CREDENTIALS,
+            Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword | Refusal::AnonymousOrigin => {
+                NO_CREDENTIALS
+            }
             _ => self.reason,
         }
     }
@@ -171,6 +163,15 @@ pub enum LoginVerdict {
     Later(Pin<Box<dyn Future<Output = LoginDecision>>>),
 }
 
+impl LoginVerdict {
+    pub(super) async fn decision(self) -> LoginDecision {
+        match self {
+            Self::Now(decision) => decision,
+            Self::Later(pending) => pending.await,
+        }
+    }
+}
+
 /// The principal and valid passwords of a username. Both are empty if the username does not exist.
 #[derive(Default)]
 struct Candidates {
@@ -187,7 +188,7 @@ impl Candidates {
 /// Checks the credentials of connecting clients.
 #[derive(Clone)]
 pub struct Authenticator {
-    catalog: CatalogHandle,
+    pub(super) catalog: CatalogHandle,
     verifier: Arc<PasswordVerifier>,
     throttle: Arc<Throttle>,
     provisioner: Provisioner,
@@ -195,7 +196,12 @@ pub struct Authenticator {
     anonymous: Option<Arc<AnonymousLogin>>,
 }
 
-fn refusal(code: Reason, reason: &'static str, why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
+pub(super) fn refusal(
+    code: Reason,
+    reason: &'static str,
+    why: Refusal,
+    known_entity: Option<&str>,
+) -> LoginRefusal {
     LoginRefusal { code, reason, why, known_entity: known_entity.map(Into::into), external_name: None }
 }
 
@@ -207,28 +213,6 @@ fn wrong(why: Refusal, known_entity: Option<&str>) -> LoginRefusal {
 /// The refusal for a password that was not checked because the verifier is busy.
 fn overloaded(reason: &'static str, known_entity: Option<&str>) -> LoginRefusal {
     refusal(Reason::ServerUnavailable, reason, Refusal::ServerUnavailable, known_entity)
-}
-
-/// Marks the result of a login with the [`AnonymousLogin`], so that the logs blame the settings and not the client.
-fn as_anonymous(decision: LoginDecision) -> LoginDecision {
-    let refused = match decision {
-        Ok(mut identity) => {
-            match &mut identity.login {
-                LoginMethod::External(login) => login.description.push_str(", anonymous: true"),
-                login => *login = LoginMethod::Anonymous,
-            }
-            return Ok(identity);
-        }
-        Err(refused) => refused,
-    };
-    let (why, reason) = match refused.why {
-        Refusal::UnknownLogin => (Refusal::AnonymousUnknownLogin, "security.anonymous_username is unknown"),
-        Refusal::WrongPassword | Refusal::AuthenticatorDenied => {
-            (Refusal::AnonymousWrongPassword, "the password in security.anonymous_password_file is wrong")
-        }
-        _ => return Err(refused),
-    };
-    Err(LoginRefusal { code: Reason::NotAuthorized, reason, why, ..refused })
 }
 
 /// Whether a token was rejected without a verified signature. Anyone can forge such a token, so its rejection must cost
@@ -294,13 +278,18 @@ impl Authenticator {
         if let Some(login) = attempt.token {
             return self.by_newest_state(move |this| this.by_token(&login));
         }
-        if let Some(login) = self.anonymous.as_ref().filter(|_| attempt.is_anonymous()) {
-            let (username, password) = login.credentials();
-            return match self.by_password(username, password, attempt.client_id, attempt.peer, departure) {
-                LoginVerdict::Now(decision) => LoginVerdict::Now(as_anonymous(decision)),
-                LoginVerdict::Later(pending) => LoginVerdict::Later(Box::pin(pending.map(as_anonymous))),
-            };
+        match &self.anonymous {
+            Some(login) => self.decide_with_anonymous(login, attempt, departure),
+            None => self.by_credentials(attempt, departure),
         }
+    }
+
+    /// Authenticates a client by its own password or certificate.
+    pub(super) fn by_credentials(
+        &self,
+        attempt: LoginAttempt,
+        departure: impl Future<Output = ()> + 'static,
+    ) -> LoginVerdict {
         match attempt.password {
             Some(password) => self.by_password(
                 attempt.username.unwrap_or_default(),
@@ -355,7 +344,7 @@ impl Authenticator {
     }
 
     /// Waits until this node has applied every change that the cluster has acknowledged.
-    async fn catch_up(&self) -> Result<(), LoginRefusal> {
+    pub(super) async fn catch_up(&self) -> Result<(), LoginRefusal> {
         let caught_up = self.catalog.catch_up(Some(CATCH_UP_MAX)).await;
         caught_up.map_err(|_| {
             let reason = "cannot check the credentials: the node cannot catch up with its cluster";
@@ -425,7 +414,7 @@ impl Authenticator {
         })
     }
 
-    fn by_password(
+    pub(super) fn by_password(
         &self,
         login: String,
         password: Zeroizing<Vec<u8>>,
@@ -522,10 +511,7 @@ impl Authenticator {
                     return Err(overloaded("too many passwords are being checked", None));
                 }
             };
-            return match verdict {
-                LoginVerdict::Now(decision) => decision,
-                LoginVerdict::Later(pending) => pending.await,
-            };
+            return verdict.decision().await;
         }
     }
 

@@ -40,7 +40,7 @@ fn one_line(text: impl fmt::Display) -> String {
 }
 
 /// Redacts a JWT. Other brokers expect the token as the username, so clients may send it there.
-fn without_jwt(text: &str) -> &str {
+pub(super) fn without_jwt(text: &str) -> &str {
     let bytes = text.trim().as_bytes();
     let is_jwt = looks_like_jwt(bytes) && !matches!(SignedJwt::parse(bytes), Err(InvalidJwt::Malformed));
     if is_jwt { "[token]" } else { text }
@@ -208,12 +208,12 @@ impl EventLog {
         let credential = match &identity.login {
             LoginMethod::Certificate(fingerprint) => format!("cert: \"{fingerprint}\""),
             // A password client is logged with its username (U-A12).
-            LoginMethod::Password(_) | LoginMethod::Anonymous => format!("login: \"{entity}\""),
+            LoginMethod::Password(_) | LoginMethod::Anonymous(_) => format!("login: \"{entity}\""),
             LoginMethod::External(login) => one_line(&login.description),
             LoginMethod::Token(id) => format!("token: \"{id}\""),
         };
         // The mark comes last, so that the rest of the line keeps its documented form.
-        let mark = if identity.login == LoginMethod::Anonymous { ", anonymous: true" } else { "" };
+        let mark = if let LoginMethod::Anonymous(mark) = &identity.login { mark.as_str() } else { "" };
         let message =
             format!("connected, {credential}, address: \"{peer}\", clientID: \"{client_id}\"{mark}");
         let (event, subject) = (Some(ConnectionEvent::Connected), String::new());
@@ -451,6 +451,7 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if matches!(refusal.why, Refusal::AnonymousUnknownLogin | Refusal::AnonymousWrongPassword) => Some(
             "anonymous clients need the ID and a valid password of a broker namespace, device or registry",
         ),
+        _ if refusal.why == Refusal::AnonymousOrigin => Some("if you trust the page, add its origin"),
         _ if refusal.why == Refusal::NotListed => {
             Some("create a device with that name (`rookery refused` shows it)")
         }

@@ -1,7 +1,7 @@
 //! Authenticates clients, and opens and closes their sessions.
 //!
 //! - [`authenticator`] identifies a client, and [`gate`] decides whether the node admits clients at all.
-//! - [`anonymous`] holds the credentials of clients that present none.
+//! - [`anonymous`] decides which clients are anonymous, and holds their credentials.
 //! - [`lease`] opens and closes sessions through the Raft log. [`takeovers`] limits the takeover rate, and a [`reply`]
 //!   returns the result to the connection. [`quiet_close`] decides which closes may wait for the next entry.
 //! - [`fence`] disconnects the clients of a node that has lost its cluster.

@@ -12,6 +12,15 @@ use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
+/// Whether a connection's listener and transport allow an anonymous login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AnonymousEligibility {
+    Eligible,
+    /// Anonymous WebSocket is on, but not for the origin of this client.
+    UnlistedOrigin,
+    Ineligible,
+}
+
 /// The byte stream of a connection, over TCP, TLS or WebSocket; shards do not know which.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// Adapts the TCP timeouts and the TLS record size to a client whose CONNECT was accepted.
@@ -28,9 +37,9 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
-    /// Whether the client uses neither TLS nor WebSocket. Known once CONNECT has arrived.
-    fn is_plain_tcp(&self) -> bool {
-        false
+    /// Whether the transport allows an anonymous login. Known once CONNECT has arrived.
+    fn anonymous_eligibility(&self) -> AnonymousEligibility {
+        AnonymousEligibility::Ineligible
     }
 
     /// After a read error, the client's protocol violation that caused it, if any.

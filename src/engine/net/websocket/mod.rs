@@ -28,6 +28,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use state::WebSocketState;
 
 use super::proxy_header;
+use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::domain::connection_event::Cause;
 
 /// The first byte of an HTTP request that opens a WebSocket.
@@ -38,6 +39,8 @@ const GET: u8 = b'G';
 pub struct WebSockets {
     /// The origins whose pages may authenticate with only the browser's client certificate. `*` allows all origins.
     pub origins: Vec<String>,
+    /// The origins whose pages may log in anonymously. If empty, no WebSocket client may.
+    pub anonymous_origins: Vec<String>,
     /// The total number of WebSockets opened.
     pub opened: AtomicU64,
 }
@@ -62,8 +65,8 @@ enum Framing {
 }
 
 impl WebSockets {
-    pub fn new(origins: Vec<String>) -> Self {
-        Self { origins, opened: AtomicU64::new(0) }
+    pub fn new(origins: Vec<String>, anonymous_origins: Vec<String>) -> Self {
+        Self { origins, anonymous_origins, opened: AtomicU64::new(0) }
     }
 }
 
@@ -83,9 +86,13 @@ impl<S> ClientStream<S> {
         &mut self.stream
     }
 
-    /// Whether the client is known to send MQTT without WebSocket framing.
-    pub fn is_unframed(&self) -> bool {
-        matches!(self.framing, Framing::Plain)
+    /// Whether the client's framing and origin allow an anonymous login.
+    pub fn anonymous_eligibility(&self) -> AnonymousEligibility {
+        match &self.framing {
+            Framing::Plain => AnonymousEligibility::Eligible,
+            Framing::WebSocket(carrier) => carrier.anonymous_eligibility(),
+            Framing::Undecided(_) | Framing::ProxyHeader => AnonymousEligibility::Ineligible,
+        }
     }
 
     /// Whether the client is a web page whose origin is not in [`WebSockets::origins`].

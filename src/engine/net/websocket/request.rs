@@ -5,6 +5,8 @@ use tungstenite::handshake::machine::TryParse as _;
 use tungstenite::handshake::server::{Request, create_response, write_response};
 use tungstenite::http::{HeaderMap, HeaderValue, header};
 
+use super::WebSockets;
+use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::domain::connection_event::{self, Cause};
 
 /// The longest request. A browser adds all cookies of the domain, and a page cannot prevent that.
@@ -32,6 +34,7 @@ pub struct HttpAnswer {
 pub struct Opened {
     /// Whether the request came from a web page whose origin may not authenticate with a client certificate alone.
     pub has_untrusted_origin: bool,
+    pub anonymous: AnonymousEligibility,
 }
 
 /// An HTTP error response.
@@ -87,7 +90,7 @@ const NO_PROTOCOL: HttpRefusal = HttpRefusal {
 };
 
 /// Answers the request received so far; `None` if more of it is needed.
-pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
+pub fn answer(received: &[u8], websockets: &WebSockets) -> Option<HttpAnswer> {
     let refuse = |refusal: &HttpRefusal| {
         let bytes = refusal.response();
         Some(HttpAnswer { length: received.len(), bytes, outcome: Err(refusal.cause) })
@@ -98,8 +101,9 @@ pub fn answer(received: &[u8], origins: &[String]) -> Option<HttpAnswer> {
         Ok(Some((length, _))) if length > REQUEST_BYTES_MAX => refuse(&TOO_LONG),
         Ok(Some((length, mut request))) => match open(&mut request) {
             Ok(bytes) => {
-                let has_untrusted_origin = has_untrusted_origin(request.headers(), origins);
-                Some(HttpAnswer { length, bytes, outcome: Ok(Opened { has_untrusted_origin }) })
+                let has_untrusted_origin = has_untrusted_origin(request.headers(), &websockets.origins);
+                let anonymous = anonymous_eligibility(request.headers(), &websockets.anonymous_origins);
+                Some(HttpAnswer { length, bytes, outcome: Ok(Opened { has_untrusted_origin, anonymous }) })
             }
             Err(refusal) => refuse(refusal),
         },
@@ -140,8 +144,25 @@ fn has_untrusted_origin(headers: &HeaderMap, origins: &[String]) -> bool {
         let is_own = origin.split_once("://").is_some_and(|(_, of_page)| {
             host.is_some_and(|host| !host.is_empty() && host.eq_ignore_ascii_case(of_page))
         });
-        !is_own && !origins.iter().any(|trusted| trusted == "*" || trusted.eq_ignore_ascii_case(origin))
+        !is_own && !is_listed(origin, origins)
     })
+}
+
+/// Any web page can open a WebSocket to a private network, so only listed origins may be anonymous. An origin that
+/// equals `Host` is no exception: without TLS, every site can arrange that by DNS rebinding.
+fn anonymous_eligibility(headers: &HeaderMap, origins: &[String]) -> AnonymousEligibility {
+    let mut sent = headers.get_all(header::ORIGIN).iter();
+    if origins.is_empty() {
+        AnonymousEligibility::Ineligible
+    } else if sent.all(|origin| is_listed(origin.to_str().unwrap_or_default(), origins)) {
+        AnonymousEligibility::Eligible
+    } else {
+        AnonymousEligibility::UnlistedOrigin
+    }
+}
+
+fn is_listed(origin: &str, origins: &[String]) -> bool {
+    origins.iter().any(|listed| listed == "*" || listed.eq_ignore_ascii_case(origin))
 }
 
 impl HttpRefusal {

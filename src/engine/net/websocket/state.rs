@@ -13,6 +13,7 @@ use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 use super::WebSockets;
 use super::frames::{FrameEvent, FrameViolation, Frames};
 use super::request::{self, Opened};
+use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::domain::connection_event::Cause;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
@@ -76,7 +77,14 @@ impl WebSocketState {
     }
 
     pub fn has_untrusted_origin(&self) -> bool {
-        matches!(self.stage, WebSocketStage::Open(Opened { has_untrusted_origin: true }))
+        matches!(self.stage, WebSocketStage::Open(Opened { has_untrusted_origin: true, .. }))
+    }
+
+    pub fn anonymous_eligibility(&self) -> AnonymousEligibility {
+        match self.stage {
+            WebSocketStage::Open(opened) => opened.anonymous,
+            _ => AnonymousEligibility::Ineligible,
+        }
     }
 
     pub fn refusal(&self) -> Option<Cause> {
@@ -144,7 +152,7 @@ impl WebSocketState {
         if !has_new_line && received.len() < request::REQUEST_BYTES_MAX {
             return 0;
         }
-        let Some(answer) = request::answer(received, &websockets.origins) else { return 0 };
+        let Some(answer) = request::answer(received, websockets) else { return 0 };
         // Any frames that follow the request are within `bytes`, because the request was incomplete until now.
         let rest = received.len() - answer.length;
         self.out = answer.bytes;
