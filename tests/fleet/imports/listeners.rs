@@ -5,26 +5,26 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use rookery_harness::certificates::{self, Certificate};
 use rookery_harness::client::Client;
 use rookery_harness::janitor;
-use rookery_harness::node::{Launch, Node};
 use rookery_harness::packet::{Connect, Packet};
-use rookery_harness::runtime::run;
+use rookery_harness::runtime::{run, until};
 use rookery_harness::tls::TlsOptions;
 
+use super::shell::{Running, Shell, in_own_network};
 use super::{HASH, seeds};
-use crate::{PASSWORD, Site, binary, told};
+use crate::{PASSWORD, told};
 
-/// Below the ports that the kernel assigns.
-const FIRST_PORT: u16 = 21_883;
+/// Rookery's default ports, their successors, and Mosquitto's default.
+const PORTS: [u16; 7] = [8080, 8081, 8443, 8444, 8550, 8883, 1883];
 const TOPICS: [&str; 7] =
     ["dt/carol/a", "news/a", "inbox/a", "dt/alice/a", "dt/bob/a", "dt/meter/a", "other"];
 
@@ -40,13 +40,15 @@ enum Visitor {
     Carol,
     /// Is in no password file.
     Stranger,
+    /// Sends an arbitrary username, and no password.
+    Guest,
     /// Has a certificate with the common name `meter`.
     Meter,
     /// Has that certificate, and also sends Alice's password.
     MeterAsAlice,
 }
 
-use Visitor::{Alice, Anonymous, Bob, Carol, Meter, MeterAsAlice, Stranger};
+use Visitor::{Alice, Anonymous, Bob, Carol, Guest, Meter, MeterAsAlice, Stranger};
 
 /// A client on the listener with this index.
 type Visit = (usize, Visitor);
@@ -65,6 +67,8 @@ struct Deployment {
     configuration: String,
     /// The address of each listener, and whether it uses TLS.
     listeners: Vec<(SocketAddr, bool)>,
+    /// The username of [`Guest`].
+    guest: &'static str,
 }
 
 fn pick<'a>(random: &mut StdRng, texts: &[&'a str]) -> &'a str {
@@ -88,26 +92,37 @@ fn security_options(random: &mut StdRng, (passwords, acl): (&str, &str)) -> Stri
 impl Deployment {
     fn generate(seed: u64, pki: &Path) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
-        // Each process has its own loopback address, so both brokers can use the same ports, one after the other.
-        let [_, high, middle, low] = std::process::id().to_be_bytes();
-        let host = [127, 128 + high, middle, low];
-        let is_per_listener = random.random_bool(0.7);
+        // Common deployments that random options rarely give: an open broker, and a port for client certificates.
+        let (fixed_options, has_certificate_port) = match seed % 8 {
+            1 | 7 => (Some("allow_anonymous true\n"), false),
+            2 => (Some("acl_file private\n"), true),
+            3 => (Some("password_file both\nacl_file private\n"), true),
+            _ => (None, false),
+        };
+        let is_per_listener = fixed_options.is_none() && random.random_bool(0.7);
         let usual =
             (pick(random, &["", "alice", "alice", "both"]), pick(random, &["", "private", "private"]));
         let mut configuration =
             format!("per_listener_settings {is_per_listener}\nuser root\nset_tcp_nodelay true\n");
-        if !is_per_listener {
+        if let Some(options) = fixed_options {
+            configuration.push_str(options);
+        } else if !is_per_listener {
             configuration.push_str(&security_options(random, usual));
         }
         let mut listeners = Vec::new();
-        for port in (FIRST_PORT..).take(random.random_range(1..4)) {
-            let (address, is_tls) = (SocketAddr::from((host, port)), random.random_bool(0.4));
-            configuration.push_str(&format!("listener {port} {}\n", address.ip()));
+        let mut ports = PORTS;
+        ports.shuffle(random);
+        for port in ports.into_iter().take(random.random_range(1..4)) {
+            let is_fixed = fixed_options.is_some() && listeners.is_empty();
+            let is_tls = if is_fixed { has_certificate_port } else { random.random_bool(0.4) };
+            let host = if random.random_bool(0.5) { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
+            let address = SocketAddr::from((host, port));
+            configuration.push_str(&format!("listener {port} {host}\n"));
             if is_tls {
-                configuration.push_str("cafile ca.crt\ncertfile server.pem\nkeyfile server.key\n");
+                configuration.push_str("cafile clients-ca.pem\ncertfile server.pem\nkeyfile server.key\n");
                 let identity = "require_certificate true\nuse_identity_as_username true\n";
-                configuration
-                    .push_str(pick(random, &["", "", "require_certificate true\n", identity, identity]));
+                let drawn = pick(random, &["", "", "require_certificate true\n", identity, identity]);
+                configuration.push_str(if is_fixed { identity } else { drawn });
             }
             if is_per_listener {
                 let files = if random.random_bool(0.3) { ("", "") } else { usual };
@@ -125,28 +140,33 @@ impl Deployment {
         ] {
             fs::write(directory.join(name), text).expect("the directory is writable");
         }
-        for (from, to) in [("ca.pem", "ca.crt"), ("server.pem", "server.pem"), ("server.key", "server.key")] {
+        for (from, to) in
+            [("ca.pem", "clients-ca.pem"), ("server.pem", "server.pem"), ("server.key", "server.key")]
+        {
             fs::copy(pki.join(from), directory.join(to)).expect("the files were issued");
         }
-        Self { directory, configuration, listeners }
+        let guest = pick(random, &["admin", "Living room", "датчик", "fleet", "user@example.com"]);
+        Self { directory, configuration, listeners, guest }
     }
 
     /// Connects every kind of client to every listener, and lets each of them publish to and read every topic.
-    /// With both brokers, TLS clients trust only the CA of Mosquitto's certificate.
-    async fn access(&self, meter: &Certificate) -> Access {
-        let ca_pem = &fs::read_to_string(self.directory.join("ca.crt")).expect("it was copied");
+    /// With both brokers, TLS clients trust only the CA of Mosquitto's certificate. `other_ports` are open, but
+    /// not for MQTT.
+    async fn access(&self, meter: &Certificate, other_ports: &[u16]) -> Access {
+        let ca_pem = &fs::read_to_string(self.directory.join("clients-ca.pem")).expect("it was copied");
         let mut clients: Vec<(Visit, Client)> = Vec::new();
         for (index, (address, is_tls)) in self.listeners.iter().enumerate() {
-            if TcpStream::connect(address).is_err() {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
+            if other_ports.contains(&address.port()) || TcpStream::connect(address).is_err() {
                 continue;
             }
-            for visitor in [Anonymous, Alice, Bob, Carol, Stranger, Meter, MeterAsAlice] {
+            for visitor in [Anonymous, Alice, Bob, Carol, Stranger, Guest, Meter, MeterAsAlice] {
                 let has_certificate = matches!(visitor, Meter | MeterAsAlice);
                 let options = if has_certificate { TlsOptions::with(meter) } else { TlsOptions::default() };
                 let client = match is_tls {
-                    true => Client::tls(*address, ca_pem, &options).await.ok(),
+                    true => Client::tls(address, ca_pem, &options).await.ok(),
                     false if has_certificate => None,
-                    false => Some(Client::tcp(*address).await),
+                    false => Some(Client::tcp(address).await),
                 };
                 let Some(mut client) = client else { continue };
                 let connect = Connect::new(&format!("{index}-{visitor:?}"));
@@ -156,6 +176,7 @@ impl Deployment {
                     Bob => connect.login("bob", PASSWORD),
                     Carol => connect.login("carol", PASSWORD),
                     Stranger => connect.login("DVES_USER", "DVES_PASS"),
+                    Guest => Connect { user_name: Some(self.guest.into()), ..connect },
                 };
                 client.send(&connect.encode()).await;
                 if matches!(client.next().await, Some(Packet::ConnAck { code: 0, .. })) {
@@ -201,48 +222,64 @@ impl Deployment {
         let mut log = BufReader::new(broker.0.stderr.as_mut().expect("it was asked for")).lines();
         let is_running = log.any(|line| line.is_ok_and(|line| line.ends_with(" running")));
         assert!(is_running, "mosquitto does not start: {}", self.configuration);
-        run(self.access(meter))
+        run(self.access(meter, &[]))
     }
 
-    /// Imports, and runs every command on the terminal. Returns the access, and the text on the terminal.
-    fn in_rookery(&self, meter: &Certificate) -> (Access, String) {
-        let mut import = Command::new(binary());
-        import.args(["import", "mosquitto", "--conf", "mosquitto.conf", "--out", "fleet"]);
-        let (code, _, terminal) =
-            told(&import.current_dir(&self.directory).output().expect("the program starts"));
+    /// Imports, and follows the steps on the terminal, starting from a node with default settings. Returns the access
+    /// with each printed `rookery serve`, and the text on the terminal.
+    fn in_rookery(&self, meter: &Certificate) -> (Vec<Access>, String) {
+        let mut shell = Shell::new(&self.directory);
+        let (code, terminal) = shell.attempt("rookery import mosquitto --conf mosquitto.conf --out fleet");
         let commands = terminal.lines().filter_map(|line| line.strip_prefix("    "));
-        let (serve, mut commands): (Vec<&str>, Vec<&str>) =
-            commands.partition(|it| it.starts_with("rookery serve"));
-        let Some(serve) = serve.first() else { return (Access::default(), terminal) };
+        let (serve, commands): (Vec<&str>, Vec<&str>) =
+            commands.partition(|it| it.starts_with("rookery serve") || it.starts_with("export "));
+        if serve.is_empty() {
+            return (Vec::new(), terminal);
+        }
+        shell.serve("rookery serve");
+        let add_carol = format!("echo {PASSWORD} | rookery device create carol --id carol");
+        shell.run(&commands.join("\n").replace("rookery device create ID --id ID", &add_carol));
         if code == 0 {
             // The devices and rules that the commands add must survive a repeated import.
-            commands.extend(["rookery apply -f fleet", "rookery apply -f fleet --prune"]);
+            shell.run("rookery apply -f fleet; rookery apply -f fleet --prune");
         }
-        // The node is started only once, so its password file is written first.
-        let (local, remote): (Vec<&str>, Vec<&str>) =
-            commands.iter().partition(|it| !it.starts_with("rookery "));
-        let shell = |commands: &[&str], site: Option<&Site>| {
-            let script = format!("rookery() {{ \"$0\" \"$@\"; }}\n{}", commands.join("\n"));
-            let add_carol = format!("echo {PASSWORD} | rookery device create carol --id carol");
-            let script = script.replace("rookery device create ID --id ID", &add_carol);
-            let mut shell = Command::new("sh");
-            shell.args(["-ec", &script, binary()]).current_dir(&self.directory);
-            if let Some(Site { node, .. }) = site {
-                shell.env("ROOKERY_ENDPOINT", node.address("api").to_string());
-                shell.env("ROOKERY_DATA_DIR", node.data_directory());
-            }
-            let (code, _, complaint) = told(&shell.output().expect("the shell starts"));
-            assert_eq!(code, 0, "{script}\n{complaint}");
+        let mut accesses = Vec::new();
+        for lines in serve.chunk_by(|_, next| next.starts_with("export ")) {
+            let other_ports = shell.serve(lines[0]);
+            shell.run(&[&lines[1..], &["rookery registry list"]].concat().join("\n"));
+            let ready =
+                terminal.split('`').find(|it| it.starts_with("rookery ready") && lines[0].contains("--ops"));
+            run(until("the health check passes", || shell.attempt(ready.unwrap_or("rookery ready")).0 == 0));
+            accesses.push(run(self.access(meter, &other_ports)));
+        }
+        (accesses, terminal)
+    }
+
+    /// Checks that the alternative command opens the addresses that it names, and widens no others. Clients without
+    /// valid credentials must gain nothing.
+    fn check_alternative(&self, before: &Access, after: &Access, terminal: &str, case: &str) {
+        let (_, step) = terminal.split_once("Alternative with wider access").expect("the command is marked");
+        let is_named = |listener| self.is_reported(step, listener, &["but Rookery"]);
+        let may_gain = |&(listener, visitor): &Visit| {
+            is_named(listener) && !matches!(visitor, Anonymous | Stranger | Guest)
         };
-        shell(&local, None);
-        let mut launch = Launch::new(Path::new(binary()), &self.directory.join("node"));
-        let password_file = self.directory.join("anonymous.password").display().to_string();
-        let flags = serve.split(' ').skip(2);
-        launch.arguments = flags.map(|flag| flag.replace("anonymous.password", &password_file)).collect();
-        let site = Site { node: Node::launch(launch), folder: self.directory.clone() };
-        shell(&remote, Some(&site));
-        let access = run(self.access(meter));
-        (access, terminal)
+        for visit in after.connected.difference(&before.connected) {
+            assert!(may_gain(visit), "the alternative admits {visit:?} silently: {case}");
+        }
+        for gained @ (receiver, publisher, _) in after.delivered.difference(&before.delivered) {
+            assert!(
+                may_gain(receiver) || may_gain(publisher),
+                "the alternative delivers {gained:?} silently: {case}"
+            );
+        }
+        let kept: Vec<&str> = terminal.lines().filter(|line| !line.contains("is left out")).collect();
+        for visit in before.connected.difference(&after.connected).filter(|(listener, _)| is_named(*listener))
+        {
+            assert!(
+                self.explains_rejection(&kept.join("\n"), *visit),
+                "the alternative locks {visit:?} out: {case}"
+            );
+        }
     }
 
     /// Whether the terminal has a line about this listener with one of these texts.
@@ -259,20 +296,10 @@ impl Deployment {
             || terminal.contains("its listeners grant different permissions")
             || match visitor {
                 Anonymous => has(anonymous),
-                Alice | Bob | Carol | Stranger => has(any_username),
+                Alice | Bob | Carol | Stranger | Guest => has(any_username),
                 Meter => has(anonymous) || terminal.contains("certificates cannot connect yet"),
                 MeterAsAlice => has(any_username) || terminal.contains("ignored a password"),
             }
-    }
-}
-
-/// A process that is killed when the test is done with it.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).ok();
-        janitor::release(self.0.id());
     }
 }
 
@@ -290,13 +317,19 @@ fn issue_for_meter(pki: &Path) -> Certificate {
 
 #[test]
 fn no_address_allows_more_than_in_mosquitto_and_every_loss_is_reported() {
+    in_own_network(compare_with_mosquitto);
+}
+
+fn compare_with_mosquitto() {
     let pki = janitor::new_directory("listeners-pki-");
     certificates::issue_for_server(&pki);
     let meter = issue_for_meter(&pki);
-    let (mut kept, mut deliveries) = (BTreeSet::new(), 0);
+    let (mut kept, mut deliveries, mut alternatives) = (BTreeSet::new(), 0, 0);
     for seed in seeds(8) {
         let deployment = Deployment::generate(seed, &pki);
-        let (after, terminal) = deployment.in_rookery(&meter);
+        let (accesses, terminal) = deployment.in_rookery(&meter);
+        let mut accesses = accesses.into_iter();
+        let after = accesses.next().unwrap_or_default();
         let before = deployment.in_mosquitto(&meter);
         let case = format!("seed {seed}\n{}\n{terminal}", deployment.configuration);
         assert_eq!(
@@ -322,13 +355,19 @@ fn no_address_allows_more_than_in_mosquitto_and_every_loss_is_reported() {
             });
             assert!(is_explained, "{lost:?} is lost silently: {case}");
         }
+        if let Some(alternative) = accesses.next() {
+            deployment.check_alternative(&before, &alternative, &terminal, &case);
+            alternatives += 1;
+        }
         kept.extend(after.connected.iter().map(|(_, visitor)| *visitor));
         deliveries += after.delivered.len();
         fs::remove_dir_all(&deployment.directory).expect("both brokers have stopped");
     }
     // An import that prints no command would pass the checks above.
     assert!(
-        kept.is_superset(&[Anonymous, Alice, Carol, Meter].into()) && deliveries > 50,
-        "{kept:?}, {deliveries}"
+        kept.is_superset(&[Anonymous, Alice, Carol, Stranger, Guest, Meter].into())
+            && deliveries > 50
+            && alternatives > 0,
+        "{kept:?}, {deliveries}, {alternatives}"
     );
 }

@@ -9,6 +9,7 @@ mod delivery;
 mod listeners;
 mod mosquitto;
 mod sessions;
+mod shell;
 
 use std::ops::Range;
 use std::sync::OnceLock;

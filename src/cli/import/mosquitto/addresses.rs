@@ -2,7 +2,8 @@
 //!
 //! Mosquitto decides per listener. In Rookery, a password works on every address, a certificate on every TLS address,
 //! and all anonymous clients of a node are one device. So an address is kept only if its listener gave each of these
-//! clients at least the same access. Every other difference becomes a warning.
+//! clients at least the same access. Every other difference becomes a warning. An alternative command adds the
+//! addresses that fail only this test, for an operator who accepts the wider access.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -11,6 +12,7 @@ use super::MosquittoUsers;
 use super::entry::ANONYMOUS;
 use super::files::SecurityFiles;
 use super::listener::{CertificateUsername, Listener};
+use super::serve_command::ServeCommand;
 use super::server_certificate::ListenerCertificate;
 use crate::import::names;
 use crate::import::rights::SourceRights;
@@ -18,6 +20,17 @@ use crate::import::rights::SourceRights;
 const HAS_CRL: &str = "Rookery reads no `crlfile`, so the CA would also admit revoked certificates";
 const HAS_OTHER_USERS: &str = "a certificate whose common name is a user of the ACL would get that user's \
     topics, which it did not have";
+const REQUIRED_KEY: &str =
+    "Mosquitto required a certificate or key there, but Rookery accepts a password alone on every address";
+const OTHER_ANONYMOUS_ACL: &str = "anonymous clients are rejected, because they would get the topics of another \
+    listener's anonymous clients. Give them credentials";
+const UNKNOWN_IN_REGISTRY: &str = "Mosquitto accepted any username and password. Rookery rejects unknown ones, such \
+    as Tasmota's default `DVES_USER`. On an anonymous address, `security.anonymous_any_username` gives them the \
+    topics of anonymous clients. Otherwise add them to this registry with `rookery import csv --registry-id ID`, \
+    which accepts short passwords, and give them a topic rule, without which they exchange no messages";
+const UNKNOWN_IN_NAMESPACE: &str = "Mosquitto accepted any username and password, which Rookery does only for \
+    anonymous clients. Give other clients the ID and password of the broker namespace. A device in a registry cannot \
+    reach the namespace's topics";
 
 /// A listener, and the contents of its own files.
 pub(super) type ListenerUsers<'a> = (&'a Listener, &'a MosquittoUsers);
@@ -31,67 +44,127 @@ pub(super) struct CertificateListener<'a> {
     pub(super) obstacle: Option<&'static str>,
 }
 
-/// What Rookery can serve of a configuration's listeners.
+/// The addresses of one printed command.
 #[derive(Default)]
-pub(super) struct AddressPlan<'a> {
-    mqtts: Vec<SocketAddr>,
-    mqtt: Vec<SocketAddr>,
-    anonymous: Vec<SocketAddr>,
-    /// The topics that every address in `anonymous` allowed. `None` if there is no such address.
+pub(super) struct ServedAddresses<'a> {
+    pub(super) command: ServeCommand<'a>,
+    /// The listeners whose anonymous clients decide `anonymous_rights`.
+    anonymous: Vec<ListenerUsers<'a>>,
+    /// The topics of the anonymous identity, if this is the first command that needs one.
     pub(super) anonymous_rights: Option<SourceRights>,
-    pub(super) certificates: Option<CertificateListener<'a>>,
-    /// The certificate of the first address in `mqtts` that has one.
-    server_certificate: Option<ListenerCertificate<'a>>,
-    /// Report entries for the access that cannot be kept.
+    /// Report entries for the access that differs from Mosquitto's.
     pub(super) warnings: Vec<String>,
 }
 
+/// What Rookery can serve of a configuration's listeners.
+pub(super) struct AddressPlan<'a> {
+    /// The addresses on which no client gets more access than in Mosquitto.
+    pub(super) safe: ServedAddresses<'a>,
+    /// Also has the addresses that were left out only because they widen access. `None` if there are none.
+    pub(super) alternative: Option<ServedAddresses<'a>>,
+    pub(super) certificates: Option<CertificateListener<'a>>,
+    /// Whether any file or certificate identifies a client. Otherwise a broker namespace replaces the registry.
+    pub(super) has_users: bool,
+    /// The users that become devices.
+    imported: &'a MosquittoUsers,
+    /// The files from which `imported` was read.
+    files: &'a SecurityFiles,
+    /// The directory of the configuration.
+    pub(super) folder: &'a Path,
+}
+
 impl<'a> AddressPlan<'a> {
-    /// `imported` has the users that become devices, and was read from `files`. `folder` has the configuration.
     pub(super) fn new(
         listeners: &[ListenerUsers<'a>],
-        files: &SecurityFiles,
-        imported: &MosquittoUsers,
-        folder: &Path,
+        files: &'a SecurityFiles,
+        imported: &'a MosquittoUsers,
+        folder: &'a Path,
     ) -> Self {
-        let certificates = certificate_listener(listeners, files, imported);
-        let mut plan = Self { certificates, ..Self::default() };
-        let mut anonymous = Vec::new();
+        let plan = Self {
+            safe: ServedAddresses::default(),
+            alternative: None,
+            certificates: certificate_listener(listeners, files, imported),
+            has_users: !files.is_empty()
+                || listeners.iter().any(|(it, _)| it.options.has_client_certificates()),
+            imported,
+            files,
+            folder,
+        };
+        let (mut safe, mut wider) = (ServedAddresses::default(), Vec::new());
+        safe.command.reserved_ports = listeners.iter().filter_map(|(listener, _)| listener.port()).collect();
+        // With an ACL, a client with a username did not have the topics of anonymous clients.
+        safe.command.accepts_any_username =
+            !plan.has_users && listeners.iter().all(|(it, _)| it.files.is_empty());
         // IPv4 comes first, because it decides what `[::]` means.
         let mut listeners = listeners.to_vec();
         listeners.sort_by_key(|(listener, _)| listener.address().is_ok_and(|address| address.is_ipv6()));
-        for (listener, users) in listeners {
-            let checked = listener.address().and_then(|address| {
-                let wider =
-                    listener.obstacle().or_else(|| wider_for_passwords((listener, users), files, imported));
-                wider.or_else(|| plan.wider_for_others(listener, address)).map_or(Ok(address), Err)
-            });
-            let address = match checked {
+        for entry @ (listener, _) in listeners {
+            let address = match plan.usable_address(listener) {
                 Ok(address) => address,
                 Err(reason) => {
-                    let flag = if listener.is_tls() { "--mqtts" } else { "--mqtt" };
-                    plan.warnings.push(format!("{} is left out of `{flag}`: {reason}", listener.title()));
+                    safe.leave_out(listener, reason);
                     continue;
                 }
             };
-            let addresses = if listener.is_tls() { &mut plan.mqtts } else { &mut plan.mqtt };
-            addresses.push(address);
-            if listener.admits_anonymous() && !listener.is_tls() && !listener.options.is_websocket() {
-                plan.anonymous.push(address);
-                anonymous.push((listener, users.rights_of_unlisted(ANONYMOUS)));
+            if let Some(reason) = plan.widenings(entry, address, &safe.command).first() {
+                safe.leave_out(listener, reason);
+                wider.push((entry, address));
+                continue;
             }
-            if plan.server_certificate.is_none() {
-                plan.server_certificate = ListenerCertificate::of(listener, folder);
+            if listener.admits_anonymous_over_tcp() {
+                safe.command.anonymous.push(address);
+                safe.anonymous.push(entry);
             }
-            plan.warn_of_losses(listener, files, imported);
+            plan.add_address(&mut safe, listener, address);
         }
-        plan.share_anonymous_rights(&anonymous);
-        plan
+        safe.share_anonymous_rights();
+        let alternative = (!wider.is_empty()).then(|| plan.widen(&safe, &wider));
+        Self { safe, alternative, ..plan }
+    }
+
+    /// Adds the addresses of `wider` to those of `safe`. Even here, anonymous clients get no further topics.
+    fn widen(
+        &self,
+        safe: &ServedAddresses<'a>,
+        wider: &[(ListenerUsers<'a>, SocketAddr)],
+    ) -> ServedAddresses<'a> {
+        let mut served = ServedAddresses { command: safe.command.clone(), ..ServedAddresses::default() };
+        for &(entry @ (listener, _), address) in wider {
+            for reason in self.widenings(entry, address, &served.command) {
+                served.warn(listener, reason);
+            }
+            if listener.admits_anonymous_over_tcp() {
+                if safe.anonymous.is_empty() {
+                    served.command.anonymous.push(address);
+                    served.anonymous.push(entry);
+                } else if safe.anonymous.iter().any(|(other, _)| listener.files.allows_all_of(&other.files)) {
+                    served.command.anonymous.push(address);
+                    served.warn_of_shared_rights(listener, &safe.anonymous);
+                } else {
+                    served.warn(listener, OTHER_ANONYMOUS_ACL);
+                }
+            }
+            self.add_address(&mut served, listener, address);
+        }
+        served.share_anonymous_rights();
+        served
+    }
+
+    fn add_address(&self, served: &mut ServedAddresses<'a>, listener: &'a Listener, address: SocketAddr) {
+        let command = &mut served.command;
+        let addresses = if listener.is_tls() { &mut command.mqtts } else { &mut command.mqtt };
+        addresses.push(address);
+        if command.certificate.is_none() {
+            command.certificate = ListenerCertificate::of(listener, self.folder);
+        }
+        for loss in self.losses(listener, address, command) {
+            served.warn(listener, loss);
+        }
     }
 
     /// Reports the listeners whose protocol is not MQTT.
     pub(super) fn leave_out(&mut self, listeners: &[Listener]) {
-        self.warnings.extend(listeners.iter().map(|listener| {
+        self.safe.warnings.extend(listeners.iter().map(|listener| {
             format!(
                 "{} is left out, and grants nothing: its `protocol` is neither `mqtt` nor `websockets`. Point health \
                  checks at Rookery's `listen.ops` address",
@@ -100,18 +173,44 @@ impl<'a> AddressPlan<'a> {
         }));
     }
 
-    /// Report entries about the server certificate.
-    pub(super) fn certificate_advice(&self) -> Vec<String> {
-        self.server_certificate.iter().flat_map(ListenerCertificate::advice).collect()
+    /// The listener's address, or the reason why no printed command may have it.
+    fn usable_address(&self, listener: &Listener) -> Result<SocketAddr, &'static str> {
+        let address = listener.address()?;
+        let needs_more_than_certificate = listener.needs_key() && listener.admits_certificates().is_none();
+        if let Some(obstacle) = listener.obstacle() {
+            Err(obstacle)
+        } else if listener.admits_nobody() {
+            Err(
+                "Mosquitto 2 admitted no client there. For Mosquitto 1, add `allow_anonymous true` and import again",
+            )
+        } else if needs_more_than_certificate && !self.imported.has_passwords() {
+            Err("its clients need a pre-shared key, or a certificate together with a username")
+        } else if needs_more_than_certificate && listener.options.certificate_file.is_none() {
+            // Clients with pre-shared keys could not connect anyway.
+            Err(REQUIRED_KEY)
+        } else {
+            Ok(address)
+        }
     }
 
-    /// Why an address would admit more clients without a password than its listener did.
-    fn wider_for_others(&self, listener: &Listener, address: SocketAddr) -> Option<&'static str> {
-        let has_ipv4 =
-            self.mqtts.iter().chain(&self.mqtt).any(|it| it.is_ipv4() && it.port() == address.port());
+    /// The ways in which adding an address to `command` would allow more than its listener did.
+    fn widenings(
+        &self,
+        entry: ListenerUsers<'_>,
+        address: SocketAddr,
+        command: &ServeCommand<'_>,
+    ) -> Vec<&'static str> {
+        let has_ipv4 = command.addresses().any(|it| it.is_ipv4() && it.port() == address.port());
+        let mut reasons = wider_for_passwords(entry, self.files, self.imported);
         if address.ip() == Ipv6Addr::UNSPECIFIED && !has_ipv4 {
-            return Some("Mosquitto accepted only IPv6 there, but Rookery would accept IPv4 too");
+            reasons.push("Mosquitto accepted only IPv6 there, but Rookery would accept IPv4 too");
         }
+        reasons.extend(self.wider_for_certificates(entry.0));
+        reasons
+    }
+
+    /// Why an address would give clients with certificates more access than its listener did.
+    fn wider_for_certificates(&self, listener: &Listener) -> Option<&'static str> {
         let trusted = self.certificates.as_ref().filter(|it| it.obstacle.is_none() && listener.is_tls())?;
         let (own, other) = (&listener.options, &trusted.listener.options);
         let is_alike = listener.admits_certificates() == Some(trusted.username)
@@ -125,34 +224,46 @@ impl<'a> AddressPlan<'a> {
         )
     }
 
-    /// Reports the clients of a kept address that can do less than before.
-    fn warn_of_losses(&mut self, listener: &Listener, files: &SecurityFiles, imported: &MosquittoUsers) {
-        let mut warn = |is_lost: bool, text: &str| {
-            self.warnings.extend(is_lost.then(|| format!("{}: {text}", listener.title())));
-        };
+    /// Report entries for the clients of an address of `command` that can do less than before.
+    fn losses(
+        &self,
+        listener: &Listener,
+        address: SocketAddr,
+        command: &ServeCommand<'_>,
+    ) -> Vec<&'static str> {
+        let Self { files, imported, .. } = *self;
+        let mut losses = Vec::new();
+        let mut warn = |is_lost: bool, text| losses.extend(is_lost.then_some(text));
         warn(
-            listener.admits_anonymous() && (listener.is_tls() || listener.options.is_websocket()),
-            "anonymous clients are rejected, because Rookery admits none over TLS or WebSocket. Give them credentials",
+            listener.admits_anonymous() && listener.is_tls(),
+            "anonymous clients are rejected, because Rookery admits none over TLS. Give them credentials",
+        );
+        warn(
+            listener.admits_anonymous() && !listener.is_tls() && listener.options.is_websocket(),
+            "anonymous clients are rejected, because any website could open a WebSocket there. To admit them, add this \
+             address to `security.anonymous_addresses`, and the origins of your pages to \
+             `security.anonymous_origins`. In a printed command, use the flags of the same names. Those pages then \
+             get the anonymous identity on every anonymous address (docs/security/authentication.md#anonymous-clients)",
         );
         warn(
             listener.allows_anonymous && listener.has_client_id_prefix,
             "anonymous clients are rejected, because Rookery cannot check `clientid_prefixes`. Give them credentials",
         );
         warn(
-            listener.admits_any_username(),
-            "Mosquitto accepted any username and password. Rookery rejects unknown ones, such as Tasmota's default \
-             `DVES_USER`, so clear them in the client, or create a device with them",
+            listener.admits_any_username()
+                && !(command.accepts_any_username && command.anonymous.contains(&address)),
+            if self.has_users { UNKNOWN_IN_REGISTRY } else { UNKNOWN_IN_NAMESPACE },
         );
         warn(
-            imported.has_passwords() && !listener.files.has_same_permissions(files),
+            imported.has_passwords() && listener.files.is_unrestricted() && !files.is_unrestricted(),
             "users get fewer topics, because Mosquitto had no ACL there, and Rookery applies a user's ACL on every \
              address",
         );
         let own = &listener.options.certificate_file;
         warn(
             own.is_some()
-                && self
-                    .server_certificate
+                && command
+                    .certificate
                     .as_ref()
                     .is_some_and(|it| it.listener.options.certificate_file != *own),
             "clients get the server certificate of another listener, because a node has only one. Use a certificate \
@@ -165,55 +276,56 @@ impl<'a> AddressPlan<'a> {
             }),
             "clients with certificates may get fewer topics, because Rookery applies one ACL to them on every address",
         );
+        warn(
+            listener.needs_key() && listener.needs_no_username() && listener.admits_certificates().is_none(),
+            "anonymous clients are rejected, unless a device has their certificate. Give them passwords, or use \
+             `rookery device create --certificate-file`",
+        );
+        warn(
+            listener.admits_certificates().is_some()
+                && trusted.is_some_and(|it| it.listener.options.authorities != listener.options.authorities),
+            "no printed command trusts the CA of this listener. Add it with `rookery registry authority add`, and give \
+             its devices a topic rule",
+        );
+        losses
+    }
+}
+
+impl ServedAddresses<'_> {
+    fn warn(&mut self, listener: &Listener, text: &str) {
+        self.warnings.push(format!("{}: {text}", listener.title()));
+    }
+
+    fn leave_out(&mut self, listener: &Listener, reason: &str) {
+        let flag = if listener.is_tls() { "--mqtts" } else { "--mqtt" };
+        self.warnings.push(format!("{} is left out of `{flag}`: {reason}", listener.title()));
     }
 
     /// Gives anonymous clients the topics that all their listeners allowed.
-    fn share_anonymous_rights(&mut self, listeners: &[(&Listener, SourceRights)]) {
-        let Some(((first, rights), others)) = listeners.split_first() else { return };
-        let mut shared = rights.clone();
-        for (_, other) in others.iter().filter(|(other, _)| !other.files.has_same_permissions(&first.files)) {
+    fn share_anonymous_rights(&mut self) {
+        let listeners = self.anonymous.clone();
+        let Some(((first, users), others)) = listeners.split_first() else { return };
+        let mut shared = users.rights_of_unlisted(ANONYMOUS);
+        for (_, users) in others.iter().filter(|(other, _)| !other.files.has_same_permissions(&first.files)) {
+            let other = users.rights_of_unlisted(ANONYMOUS);
             shared.publish = shared.publish.intersect(&other.publish);
             shared.subscribe = shared.subscribe.intersect(&other.subscribe);
         }
-        for (listener, _) in listeners {
-            if !listeners.iter().all(|(other, _)| other.files.allows_all_of(&listener.files)) {
-                self.warnings.push(format!(
-                    "{}: anonymous clients may get fewer topics. They all share one device, which has only the \
-                     topics that every anonymous listener allowed. Give those that need more a password",
-                    listener.title()
-                ));
-            }
+        for (listener, _) in &listeners {
+            self.warn_of_shared_rights(listener, &listeners);
         }
         self.anonymous_rights = Some(shared);
     }
 
-    /// The command that serves the kept addresses; `None` if there are none.
-    pub(super) fn serve_command(&self, anonymous_username: &str) -> Option<String> {
-        let list = |addresses: &[SocketAddr]| {
-            let text = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-            // A shell would read the brackets of an IPv6 address as a pattern.
-            if text.contains('[') { format!("'{text}'") } else { text }
-        };
-        // The default of `--mqtts` is an address that Mosquitto may not have had.
-        let mut command = match (self.mqtts.is_empty(), self.mqtt.is_empty()) {
-            (true, true) => return None,
-            (true, false) => format!("rookery serve --mqtts off --mqtt {}", list(&self.mqtt)),
-            (false, true) => format!("rookery serve --mqtts {}", list(&self.mqtts)),
-            (false, false) => {
-                format!("rookery serve --mqtts {} --mqtt {}", list(&self.mqtts), list(&self.mqtt))
-            }
-        };
-        if let Some(flags) = self.server_certificate.as_ref().and_then(ListenerCertificate::usable_flags) {
-            command.extend([" ", flags]);
+    /// Warns if one of the listeners that decide the anonymous topics may have allowed less than `listener`.
+    fn warn_of_shared_rights(&mut self, listener: &Listener, deciding: &[ListenerUsers<'_>]) {
+        if !deciding.iter().all(|(other, _)| other.files.allows_all_of(&listener.files)) {
+            self.warn(
+                listener,
+                "anonymous clients may get fewer topics. They all share one device, which has only the topics that \
+                 every anonymous listener allowed. Give those that need more a password",
+            );
         }
-        if !self.anonymous.is_empty() {
-            command.push_str(&format!(
-                " --anonymous-addresses {} --anonymous-username {anonymous_username} --anonymous-password-file \
-                 anonymous.password",
-                list(&self.anonymous)
-            ));
-        }
-        Some(command)
     }
 }
 
@@ -240,29 +352,24 @@ fn wider_for_passwords(
     (listener, users): ListenerUsers<'_>,
     files: &SecurityFiles,
     imported: &MosquittoUsers,
-) -> Option<&'static str> {
+) -> Vec<&'static str> {
     let has_all_passwords = || {
         listener.files.dynsec == files.dynsec
             && imported.hashes.iter().all(|(name, hashes)| users.hashes.get(name) == Some(hashes))
     };
-    if listener.admits_nobody() {
-        Some(
-            "Mosquitto 2 admitted no client there. For Mosquitto 1, add `allow_anonymous true` and import again",
-        )
-    } else if !imported.has_passwords() {
-        let is_unusable = listener.needs_key() && listener.admits_certificates().is_none();
-        is_unusable.then_some("its clients need a pre-shared key, or a certificate together with a username")
-    } else if listener.needs_key() {
-        Some(
-            "Mosquitto required a certificate or key there, but Rookery accepts a password alone on every address",
-        )
-    } else if !listener.admits_any_username() && !has_all_passwords() {
-        Some(
-            "Mosquitto rejected some of the imported passwords there, but Rookery accepts them on every address",
-        )
-    } else if !listener.files.allows_all_of(files) {
-        Some("Mosquitto had another ACL there, but Rookery gives a user the same topics on every address")
-    } else {
-        None
+    let mut reasons = Vec::new();
+    if !imported.has_passwords() {
+        return reasons;
     }
+    if listener.needs_key() {
+        reasons.push(REQUIRED_KEY);
+    } else if !listener.admits_any_username() && !has_all_passwords() {
+        reasons.push("Mosquitto rejected some of the imported passwords there, but Rookery accepts them on every address");
+    }
+    if !listener.files.allows_all_of(files) {
+        reasons.push(
+            "Mosquitto had another ACL there, but Rookery gives a user the same topics on every address",
+        );
+    }
+    reasons
 }

@@ -137,15 +137,21 @@ pub(super) struct Listener {
 }
 
 impl Listener {
+    /// The TCP port; `None` for a Unix socket.
+    pub(super) fn port(&self) -> Option<u16> {
+        self.options
+            .port
+            .as_ref()
+            .map_or(Some(DEFAULT_PORT), |port| port.parse().ok().filter(|port| *port > 0))
+    }
+
     /// The address for `listen.mqtts` or `listen.mqtt`.
     ///
     /// # Errors
     /// The reason for the report, if no address is known to be equivalent.
     pub(super) fn address(&self) -> Result<SocketAddr, &'static str> {
-        let ListenerOptions { port, host, has_interface, is_only_ipv6, .. } = &self.options;
-        let port =
-            port.as_ref().map_or(Some(DEFAULT_PORT), |port| port.parse().ok().filter(|port| *port > 0));
-        let port = port.ok_or("Rookery listens only on TCP ports, not on Unix sockets")?;
+        let ListenerOptions { host, has_interface, is_only_ipv6, .. } = &self.options;
+        let port = self.port().ok_or("Rookery listens only on TCP ports, not on Unix sockets")?;
         let host: IpAddr = match (self.origin, host.as_deref()) {
             (ListenerOrigin::Implied, _) => {
                 return Err(
@@ -207,6 +213,11 @@ impl Listener {
     /// Whether Mosquitto admits a client without any credentials.
     pub(super) fn admits_anonymous(&self) -> bool {
         self.needs_no_username() && !self.needs_key()
+    }
+
+    /// Whether Mosquitto admits anonymous clients that use neither TLS nor WebSocket.
+    pub(super) fn admits_anonymous_over_tcp(&self) -> bool {
+        self.admits_anonymous() && !self.is_tls() && !self.options.is_websocket()
     }
 
     /// Whether Mosquitto admits a client whatever its username and password are.

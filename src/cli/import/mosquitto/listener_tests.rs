@@ -55,14 +55,14 @@ fn each_listener_keeps_its_access_or_has_a_warning() {
         ),
         (
             format!("{each}listener 1\n{users}listener 2\npassword_file other\n"),
-            "",
+            "--mqtts off",
             "rejected some of the imported",
         ),
         (format!("{users}{open}listener 8883\npsk_hint plant\n"), "", "required a certificate or key"),
         (format!("{users}{open}listener 1883\nbind_interface wg0\n"), "", "no `bind_interface`"),
         (format!("{users}{open}listener 1883 broker.lan\n"), "", "it has a host name"),
         (format!("{users}{open}listener 0 /run/mosquitto.sock\n"), "", "Unix sockets"),
-        (format!("{users}{open}listener 1883 ::\n"), "", "accepted only IPv6"),
+        (format!("{users}{open}listener 1883 ::\n"), "--mqtts off", "accepted only IPv6"),
         (
             format!("{users}{open}clientid_prefixes a-\nlistener 1\n"),
             "--mqtts off --mqtt 0.0.0.0:1",
@@ -113,7 +113,12 @@ fn each_listener_keeps_its_access_or_has_a_warning() {
 fn a_configuration_without_users_gets_commands_only_if_it_was_open() {
     let open = said("listener 1883 10.0.0.1\nallow_anonymous true\n");
     assert_eq!(flags(&open), "--mqtts off --mqtt 10.0.0.1:1883 --anonymous-addresses 10.0.0.1:1883");
-    assert!(open.contains("DVES_USER") && open.contains("payload_bytes_max = 4194304"), "{open}");
+    assert!(
+        open.contains(" --anonymous-any-username\n")
+            && !open.contains("warning:")
+            && open.contains("payload_bytes_max = 4194304"),
+        "{open}"
+    );
     for closed in ["listener 1883\n", "allow_anonymous false\n"] {
         let error = said(closed);
         assert!(error.contains("admitted no client") && !error.contains("rookery "), "{error}");
@@ -156,6 +161,7 @@ fn the_ca_is_trusted_only_if_it_admits_no_further_certificates() {
     ] {
         let report = with(&options);
         assert!(report.contains(part) && !report.contains("authority add mosquitto"), "{report}");
+        assert!(!report.contains("Trust the CA"), "{report}");
     }
 }
 
@@ -233,4 +239,98 @@ fn the_server_certificate_is_in_the_command_or_beside_it() {
     let files = [("mosquitto.conf", configuration), ("passwd", PASSWORDS), ("my cert", ""), ("key", "")];
     let (_, report) = imported(&files).unwrap();
     assert!(flags(&report).contains("/my cert' --tls-key /") && !report.contains("/not/here"), "{report}");
+}
+
+/// The advice to create a device for each username cut those clients off from the broker namespace.
+#[test]
+fn any_username_is_accepted_only_without_users_and_origins_are_never_printed() {
+    let open = "allow_anonymous true\nlistener 1883\nlistener 9001\nprotocol websockets\n";
+    for files in ["", "acl_file acl\n", "password_file passwd\n"] {
+        let report = said(&format!("{files}{open}"));
+        assert_eq!(
+            flags(&report),
+            "--mqtts off --mqtt 0.0.0.0:1883,0.0.0.0:9001 --anonymous-addresses 0.0.0.0:1883"
+        );
+        assert_eq!(report.contains("--anonymous-any-username"), files.is_empty(), "{report}");
+        assert_eq!(report.contains("password of the broker namespace"), files.is_empty(), "{report}");
+        assert!(report.contains("anonymous_addresses") && report.contains("anonymous_origins"), "{report}");
+        assert!(!report.contains("--anonymous-origins"), "{report}");
+    }
+}
+
+/// With a listener on one of Rookery's default ports, the printed command did not start.
+#[test]
+fn the_other_listeners_of_the_node_move_to_free_ports() {
+    for (listeners, moved, advice) in [
+        (
+            "8080\nlistener 8081 broker.lan",
+            "8080 --ops 127.0.0.1:8082",
+            "`rookery ready --ops 127.0.0.1:8082`",
+        ),
+        ("8443", "8443 --api 127.0.0.1:8444", "\n    export ROOKERY_ENDPOINT=127.0.0.1:8444\n"),
+        ("8550", "8550 --peer 127.0.0.1:8551", "`--join`"),
+    ] {
+        for access in ["password_file passwd", "allow_anonymous true"] {
+            let report = said(&format!("{access}\nlistener {listeners}\n"));
+            assert!(flags(&report).starts_with(&format!("--mqtts off --mqtt 0.0.0.0:{moved}")), "{report}");
+            assert!(report.contains(advice), "{report}");
+        }
+    }
+}
+
+/// No command was printed for an operator who accepts the reason why an address is left out.
+#[test]
+fn the_alternative_follows_the_safe_command_and_names_what_it_widens() {
+    let users = "per_listener_settings true\nlistener 1\npassword_file passwd\n";
+    let public = "listener 2\nallow_anonymous true\nacl_file acl\n";
+    for (listeners, expected, parts) in [
+        (
+            format!("listener 8443\n{TLS}{IDENTITY}acl_file acl\nlistener 3\n"),
+            "--mqtts 0.0.0.0:8443 --mqtt 0.0.0.0:1 --api 127.0.0.1:8444",
+            &["accepts a password alone", "had another ACL", "--tls-cert server.crt"][..],
+        ),
+        (
+            format!(
+                "listener 2\n{TLS}require_certificate true\npassword_file passwd\nallow_anonymous true\n"
+            ),
+            "--mqtts 0.0.0.0:2 --mqtt 0.0.0.0:1",
+            &["rejected, unless a device has their certificate"],
+        ),
+        (
+            format!("listener 2\n{TLS}{IDENTITY}listener 3\n{TLS}{IDENTITY}cafile other.crt\n"),
+            "--mqtts 0.0.0.0:2,0.0.0.0:3 --mqtt 0.0.0.0:1",
+            &["`0.0.0.0:3`: no printed command trusts the CA"],
+        ),
+        (
+            public.to_owned(),
+            "--mqtts off --mqtt 0.0.0.0:1,0.0.0.0:2 --anonymous-addresses 0.0.0.0:2",
+            &["had another ACL", "--devices id=anonymous --subscribe='news/#'\n"],
+        ),
+        (
+            format!("allow_anonymous true\n{public}"),
+            "--mqtts off --mqtt 0.0.0.0:1,0.0.0.0:2 --anonymous-addresses 0.0.0.0:1",
+            &["`0.0.0.0:2`: anonymous clients are rejected"],
+        ),
+    ] {
+        let report = said(&format!("{users}{listeners}"));
+        assert_eq!(flags(&report).split(" --anonymous").next(), Some("--mqtts off --mqtt 0.0.0.0:1"));
+        let alternative = section(&report, "Alternative with wider access");
+        assert_eq!(flags(alternative), expected, "{report}");
+        assert!(parts.iter().all(|part| alternative.contains(part)), "{report}");
+    }
+    let open = said("allow_anonymous true\nlistener 1883 ::\n");
+    assert!(flags(&open) == "--mqtts off" && open.contains("--anonymous-addresses '[::]:1883'"), "{open}");
+}
+
+/// The command always named `ca.crt`, wherever the CA was.
+#[test]
+fn the_command_names_the_ca_file_unless_it_is_a_bundle() {
+    let configuration = format!("listener 8883\ncafile /not/here/clients.pem\n{IDENTITY}");
+    let certificate = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
+    for (count, part) in [(1, "/clients.pem --admit any"), (2, "first save the one CA certificate")] {
+        let (_, report) =
+            imported(&[("mosquitto.conf", &configuration), ("clients.pem", &certificate.repeat(count))])
+                .unwrap();
+        assert!(report.contains(part), "{report}");
+    }
 }

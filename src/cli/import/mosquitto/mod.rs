@@ -4,7 +4,8 @@
 //! lines. [`passwords`] and [`access_list`] parse the broker's own files, and [`dynamic`] parses the dynamic security
 //! plugin's. Both ACL formats become an ordered list that [`entry`] evaluates. [`sessions`] converts the persistent
 //! session limits. [`addresses`] decides which listeners Rookery can serve, and [`unlisted`] prints the commands for
-//! those, and for clients that no file lists. [`server_certificate`] adds the TLS flags.
+//! those, and for clients that no file lists. [`serve_command`] writes the node's flags, and [`server_certificate`]
+//! adds those for TLS.
 
 mod access_list;
 mod addresses;
@@ -16,6 +17,7 @@ mod listener;
 mod options;
 mod passwords;
 mod paths;
+mod serve_command;
 mod server_certificate;
 mod sessions;
 mod unlisted;
@@ -95,7 +97,7 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     let message_bytes_max = configuration.as_ref().and_then(|it| it.message_bytes_max);
     if let Some((configuration, path)) = configuration.as_ref().zip(arguments.conf.as_ref()) {
         plan.leave_out(&configuration.other_listeners);
-        if files.is_empty() && !listeners.iter().any(|(it, _)| it.options.has_client_certificates()) {
+        if !plan.has_users {
             let file = path.display().to_string();
             return Err(CliError::NotDone(unlisted::without_users(&file, &plan, message_bytes_max)));
         }
@@ -137,13 +139,24 @@ fn report_configuration(configuration: &MosquittoConfiguration, report: &mut Imp
 /// Reports the commands for clients with certificates, and for anonymous clients.
 fn report_unlisted_clients(plan: &AddressPlan<'_>, registry: &ImportedRegistry, report: &mut ImportReport) {
     if let Some(CertificateListener { listener, users, username, obstacle }) = plan.certificates {
-        let accepts_expired = listener.options.accepts_expired;
-        let clients = CertificateClients { accepts_expired, obstacle, ..users.certificate_clients(username) };
+        let clients = CertificateClients {
+            accepts_expired: listener.options.accepts_expired,
+            obstacle,
+            ca_file: paths::readable(plan.folder, &listener.options.authorities[0])
+                .filter(|path| has_one_certificate(path)),
+            is_left_out: !listener.address().is_ok_and(|it| plan.safe.command.mqtts.contains(&it)),
+            ..users.certificate_clients(username)
+        };
         unlisted::report_certificates(registry, clients, report);
     }
-    if let Some(rights) = &plan.anonymous_rights {
+    if let Some(rights) = &plan.safe.anonymous_rights {
         unlisted::report_anonymous(registry, true, rights.clone(), report);
     }
+}
+
+/// `rookery registry authority add` rejects a bundle, because only the operator knows which CA issues the clients.
+fn has_one_certificate(path: &str) -> bool {
+    file::certificates(Path::new(path)).is_ok_and(|text| text.matches("BEGIN CERTIFICATE").count() == 1)
 }
 
 fn read(
@@ -352,6 +365,8 @@ impl MosquittoUsers {
             has_denials: self.has_denials(),
             accepts_expired: false,
             obstacle: None,
+            ca_file: None,
+            is_left_out: false,
         }
     }
 

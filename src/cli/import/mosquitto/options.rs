@@ -154,7 +154,7 @@ fn of_authentication(option: &str) -> Option<OptionEffect> {
         ),
         "require_certificate" => Widens(
             "Rookery accepts either a password or a certificate and cannot require both, so an imported password \
-             alone now connects; to require certificates, add them to the devices and delete the passwords",
+             alone now connects; if a user must have a certificate, register it, and delete only that user's password",
         ),
         "use_identity_as_username" | "use_subject_as_username" | "disable_client_cert_date_checks" => {
             Differs("see \"Clients with certificates\"")
@@ -197,7 +197,7 @@ fn of_messages(option: &str) -> Option<OptionEffect> {
             "create an MQTT bridge with this connection's options; for `topic … both`, the other broker needs MQTT 5 \
              (docs/integrations/mqtt-bridge.md)",
         ),
-        "protocol" => Differs("Rookery serves WebSocket on all its MQTT ports, but not to anonymous clients"),
+        "protocol" => Differs("Rookery serves WebSocket on all its MQTT ports"),
         "http_dir" => Differs("Rookery serves no files; use a web server"),
         "enable_control_api" => Differs("Rookery has no `$CONTROL` topics; use its API"),
         "max_qos" => Differs("Rookery allows QoS 0, 1 and 2"),

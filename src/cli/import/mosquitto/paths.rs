@@ -33,6 +33,12 @@ pub(super) fn resolve(folder: &Path, written: &str) -> Result<PathBuf, String> {
     ))
 }
 
+/// The absolute path of a file for a printed command; `None` if the file cannot be read on this machine.
+pub(super) fn readable(folder: &Path, written: &str) -> Option<String> {
+    let found = resolve(folder, written).ok().filter(|it| it.is_file() && fs::File::open(it).is_ok())?;
+    std::path::absolute(found).ok()?.into_os_string().into_string().ok()
+}
+
 /// The `.conf` files of an included directory, in the order in which Mosquitto reads them.
 ///
 /// # Errors

@@ -1,7 +1,6 @@
 //! Keeps Mosquitto's server certificate, so that TLS clients need no new CA.
 
-use std::fs::File;
-use std::path::{self, Path};
+use std::path::Path;
 
 use super::listener::Listener;
 use super::paths;
@@ -9,6 +8,7 @@ use crate::import::report::code;
 use crate::next::quoted;
 
 /// The `certfile` and `keyfile` of a listener.
+#[derive(Clone)]
 pub(super) struct ListenerCertificate<'a> {
     pub(super) listener: &'a Listener,
     /// The flags of `rookery serve`.
@@ -21,12 +21,7 @@ impl<'a> ListenerCertificate<'a> {
     /// `folder` is the directory of the configuration.
     pub(super) fn of(listener: &'a Listener, folder: &Path) -> Option<Self> {
         let written = [listener.options.certificate_file.as_ref()?, listener.options.key_file.as_ref()?];
-        let find = |written: &String| {
-            let found =
-                paths::resolve(folder, written).ok().filter(|it| it.is_file() && File::open(it).is_ok())?;
-            path::absolute(found).ok()?.into_os_string().into_string().ok()
-        };
-        let (is_found, [certificate, key]) = match written.map(find) {
+        let (is_found, [certificate, key]) = match written.map(|path| paths::readable(folder, path)) {
             [Some(certificate), Some(key)] => (true, [certificate, key]),
             _ => (false, written.map(String::clone)),
         };

@@ -2,12 +2,15 @@
 //! future users.
 //!
 //! An import only prints these commands. They widen who can connect, which the operator must decide.
-//! [`super::addresses`] makes sure that no command admits a client which Mosquitto rejected.
+//! [`super::addresses`] makes sure that only the marked alternative admits a client which Mosquitto rejected.
 
 use std::collections::BTreeSet;
 
-use super::addresses::AddressPlan;
+use rookery_engine::domain::plain_text::one_line;
+
+use super::addresses::{AddressPlan, ServedAddresses};
 use super::listener::CertificateUsername;
+use super::serve_command::ServeCommand;
 use crate::import::fleet::ImportedRegistry;
 use crate::import::report::{ImportReport, code};
 use crate::import::rights::SourceRights;
@@ -28,8 +31,17 @@ const CA_LABEL: &str = "ca=mosquitto";
 /// The ID of the device or broker namespace of anonymous clients.
 const ANONYMOUS_ID: &str = "anonymous";
 
+const ALTERNATIVE: &str = "To serve the addresses below too, use this instead of the previous step, but only if you \
+    accept each difference:";
+
 const DENIALS: &str =
     "the ACL has `pattern deny` lines: check that none of them denies the topics of a particular name";
+
+const TRUST_CA: &str = "Trust the CA that issued the client certificates. Each device is then created when it first \
+    connects, with the common name as its `{name}`:";
+
+const REGISTER_CERTIFICATES: &str = "Prepare the registry for the devices whose certificates you register. Use the \
+    common name as each device's name:";
 
 const SUBJECT: &str =
     "`%u` was the certificate's whole subject, but Rookery knows only its common name, as `{name}`";
@@ -43,6 +55,10 @@ pub(super) struct CertificateClients {
     pub(super) accepts_expired: bool,
     /// The reason why the report must not suggest trusting the CA, if there is one.
     pub(super) obstacle: Option<&'static str>,
+    /// The path of `cafile`, if it can be read on this machine and is not a bundle.
+    pub(super) ca_file: Option<String>,
+    /// Whether the safe command lacks the address of these clients.
+    pub(super) is_left_out: bool,
 }
 
 /// The error for a configuration without users. A broker namespace suits it better than a registry.
@@ -51,16 +67,32 @@ pub(super) fn without_users(file: &str, plan: &AddressPlan<'_>, message_bytes_ma
         "{file} has no password file, ACL file or dynamic security, so there are no users to import; nothing was \
          written"
     )];
-    if let Some(serve) = plan.serve_command(ANONYMOUS_ID).filter(|_| plan.anonymous_rights.is_some()) {
-        lines.push(format!(
-            "To admit clients without credentials, create a broker namespace, and restart every node with the flags of \
-             the last command:\n    {WRITE_PASSWORD}\n    rookery broker create {ANONYMOUS_ID} --id {ANONYMOUS_ID} \
-             --read-password < anonymous.password\n    {serve}"
-        ));
-        lines.extend(plan.certificate_advice().iter().map(|entry| format!("  - {entry}")));
+    if plan.alternative.iter().chain([&plan.safe]).any(|served| served.anonymous_rights.is_some()) {
+        let mut print = |advice: &str, commands: &[String], entries: &[String]| {
+            lines.push(advice.to_owned());
+            lines.extend(commands.iter().map(|command| format!("    {}", one_line(command))));
+            lines.extend(entries.iter().map(|entry| format!("  - {entry}")));
+        };
+        let create = format!(
+            "rookery broker create {ANONYMOUS_ID} --id {ANONYMOUS_ID} --read-password < anonymous.password"
+        );
+        print(
+            "To admit clients without credentials, create a broker namespace on a running node:",
+            &[WRITE_PASSWORD.to_owned(), create],
+            &[format!("a client that sends the username `{ANONYMOUS_ID}` needs this password")],
+        );
+        let safe = &plan.safe.command;
+        print(restart_advice(safe), &safe.lines(ANONYMOUS_ID), &safe.advice());
+        if let Some(alternative) = &plan.alternative {
+            print(
+                ALTERNATIVE,
+                &alternative.command.lines(ANONYMOUS_ID),
+                &alternative_entries(alternative, safe),
+            );
+        }
     }
     lines.extend(payload_line(message_bytes_max).map(|line| format!("{PAYLOAD_ADVICE} {line}")));
-    lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines.extend(plan.safe.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
 }
 
@@ -80,13 +112,7 @@ pub(super) fn report_anonymous(
     rights: SourceRights,
     report: &mut ImportReport,
 ) {
-    let (owner, id) = (owner_flag(&registry.space), anonymous_id(registry));
-    let (rules, mut entries) = rule_commands(&owner, &format!("id={id}"), "{id}", rights);
-    // `apply --prune` spares the devices of other sources.
-    let label = format!("{SOURCE_LABEL}={}-anonymous", registry.source.name);
-    let create = format!(
-        "rookery device create {id} --id {id} {owner} --labels {label} --read-password < anonymous.password"
-    );
+    let (commands, mut entries) = anonymous_commands(registry, rights);
     if !has_addresses {
         entries.push(
             "only mosquitto.conf says whether and where such clients could connect: import with `--conf`, or turn \
@@ -98,8 +124,36 @@ pub(super) fn report_anonymous(
         "Anonymous clients",
         "Create the device that all clients without credentials log in as:",
         entries,
-        [WRITE_PASSWORD.to_owned(), create].into_iter().chain(rules).collect(),
+        commands,
     );
+}
+
+/// The commands that create the device of anonymous clients, and report entries for the topics that they omit.
+fn anonymous_commands(registry: &ImportedRegistry, rights: SourceRights) -> (Vec<String>, Vec<String>) {
+    let (owner, id) = (owner_flag(&registry.space), anonymous_id(registry));
+    let (rules, entries) = rule_commands(&owner, &format!("id={id}"), "{id}", rights);
+    // `apply --prune` spares the devices of other sources.
+    let label = format!("{SOURCE_LABEL}={}-anonymous", registry.source.name);
+    let create = format!(
+        "rookery device create {id} --id {id} {owner} --labels {label} --read-password < anonymous.password"
+    );
+    ([WRITE_PASSWORD.to_owned(), create].into_iter().chain(rules).collect(), entries)
+}
+
+fn restart_advice(command: &ServeCommand<'_>) -> &'static str {
+    match command.addresses().next() {
+        Some(_) => {
+            "Restart every node with these flags. `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients."
+        }
+        None => "Every address would allow more than in Mosquitto, so this command serves no MQTT clients:",
+    }
+}
+
+/// What the alternative widens or loses, and the advice that the safe command does not have.
+fn alternative_entries(alternative: &ServedAddresses<'_>, safe: &ServeCommand<'_>) -> Vec<String> {
+    let known = safe.advice();
+    let advice = alternative.command.advice().into_iter().filter(|entry| !known.contains(entry));
+    alternative.warnings.iter().cloned().chain(advice).collect()
 }
 
 /// Reports the command that serves Mosquitto's addresses, and warns of the access that it does not keep.
@@ -108,18 +162,23 @@ pub(super) fn report_addresses(
     plan: &AddressPlan<'_>,
     report: &mut ImportReport,
 ) {
-    if let Some(serve) = plan.serve_command(&anonymous_id(registry)) {
-        report.commands(
-            "Listeners",
-            "Restart every node with these flags. `0.0.0.0` covers only IPv4, so add `[::]:PORT` for IPv6 clients.",
-            plan.certificate_advice(),
-            vec![serve],
-        );
+    let (safe, id) = (&plan.safe.command, anonymous_id(registry));
+    // The alternative is never the first command, even if the safe one has no address.
+    if safe.addresses().next().is_some() || plan.alternative.is_some() {
+        report.commands("Listeners", restart_advice(safe), safe.advice(), safe.lines(&id));
+    }
+    if let Some(alternative) = &plan.alternative {
+        let rights = alternative.anonymous_rights.clone();
+        let (mut commands, rule_entries) =
+            rights.map(|it| anonymous_commands(registry, it)).unwrap_or_default();
+        commands.extend(alternative.command.lines(&id));
+        let entries = [alternative_entries(alternative, safe), rule_entries].concat();
+        report.commands("Alternative with wider access", ALTERNATIVE, entries, commands);
     }
     report.warning(
         "Access that differs from Mosquitto's listeners",
         "Clients cannot connect to an address that is left out. Add it only if you accept what its entry says.",
-        plan.warnings.clone(),
+        plan.safe.warnings.clone(),
     );
 }
 
@@ -129,7 +188,15 @@ pub(super) fn report_certificates(
     clients: CertificateClients,
     report: &mut ImportReport,
 ) {
-    let CertificateClients { username, mut rights, has_denials, accepts_expired, obstacle } = clients;
+    let CertificateClients {
+        username,
+        mut rights,
+        has_denials,
+        accepts_expired,
+        obstacle,
+        ca_file,
+        is_left_out,
+    } = clients;
     if username == CertificateUsername::Subject {
         for topics in [&mut rights.publish, &mut rights.subscribe] {
             let named: Vec<_> =
@@ -148,6 +215,11 @@ pub(super) fn report_certificates(
     // A provisioned device has a generated ID, and its Mosquitto username as its name.
     let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), "{name}", rights);
     let mut note = |applies: bool, text: &str| entries.extend(applies.then(|| text.to_owned()));
+    note(is_left_out, "the address of these clients is left out, so they cannot connect until you add it");
+    note(
+        obstacle.is_none() && ca_file.is_none(),
+        "first save the one CA certificate that directly issued the client certificates as `ca.crt`",
+    );
     note(has_denials, DENIALS);
     note(
         true,
@@ -168,8 +240,9 @@ pub(super) fn report_certificates(
         accepts_expired,
         "a certificate that has expired before its first connection must be registered by hand",
     );
+    let ca_file = crate::next::quoted(ca_file.as_deref().unwrap_or("ca.crt"));
     let trust = format!(
-        "rookery registry authority add mosquitto {owner} --certificate-file ca.crt --admit any --labels {CA_LABEL}"
+        "rookery registry authority add mosquitto {owner} --certificate-file {ca_file} --admit any --labels {CA_LABEL}"
     );
     let expiry =
         format!("rookery registry update {} --reject-expired-certificates", registry.space.reference());
@@ -177,8 +250,7 @@ pub(super) fn report_certificates(
         obstacle.is_none().then_some(trust).into_iter().chain((!accepts_expired).then_some(expiry));
     report.commands(
         "Clients with certificates",
-        "Trust the CA that issued the client certificates, here `ca.crt`. Each device is then created when it first \
-         connects, with the common name as its `{name}`:",
+        if obstacle.is_none() { TRUST_CA } else { REGISTER_CERTIFICATES },
         entries,
         commands.chain(rules).collect(),
     );
