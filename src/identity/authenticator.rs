@@ -24,6 +24,7 @@ use tokio::sync::OnceCell;
 
 use crate::cache::{CacheDigest, ExpiringCache};
 use crate::http::{ProviderAnswer, ProviderConnection, ProviderError, RequestLimiter};
+use crate::ignored::IgnoredField;
 use crate::settings::endpoint::open_secrets;
 use crate::settings::resource::IdentityKind;
 use crate::statistics::SourceStatistics;
@@ -35,6 +36,12 @@ const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The device that a client may connect as; `Ok(None)` if the client is denied.
 type Verdict = Result<Option<ClaimedDevice>, ProviderError>;
+
+/// A response that allows a client.
+pub(crate) struct AllowedClient {
+    pub device: ClaimedDevice,
+    pub ignored: Vec<IgnoredField>,
+}
 
 /// The client for one revision of an authenticator. Changing the settings therefore empties the cache.
 pub(crate) struct AuthenticatorClient {
@@ -89,24 +96,29 @@ impl AuthenticatorClient {
         if cached.is_some() {
             return Ok(cached);
         }
-        let allowed = self.ask(request).await?;
-        if let Some(device) = &allowed {
-            self.cache.lock().insert(digest, device.clone(), clock::monotonic());
-        }
-        Ok(allowed)
+        let Some(AllowedClient { device, ignored }) = self.ask(request).await? else { return Ok(None) };
+        self.statistics.log_ignored(ignored);
+        self.cache.lock().insert(digest, device.clone(), clock::monotonic());
+        Ok(Some(device))
     }
 
-    pub async fn ask(self: &Arc<Self>, request: PasswordRequest<'_>) -> Verdict {
+    /// `Ok(None)` if the client is denied.
+    pub async fn ask(
+        self: &Arc<Self>,
+        request: PasswordRequest<'_>,
+    ) -> Result<Option<AllowedClient>, ProviderError> {
         let Some(body) = self.request_body(request) else { return Ok(None) };
         let limit = Duration::from_millis(self.settings.timeout_ms.into());
         let (this, username) = (Arc::clone(self), request.username.to_owned());
         let call = Box::pin(async move {
             let connection = this.connection.get_or_try_init(|| this.connect()).await?;
             let answer = connection.request(Method::POST, body.into()).await?;
-            match this.settings.is_status_only {
+            let verdict = match this.settings.is_status_only {
                 true => decide_by_status(answer.status, &username),
                 false => parse_answer(&answer, &username),
-            }
+            };
+            Ok(verdict?
+                .map(|device| AllowedClient { device, ignored: IgnoredField::in_response(&answer.body) }))
         });
         let verdict = match request.requester {
             Requester::Good => self.limiter.run(limit, call).await,

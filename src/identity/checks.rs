@@ -21,6 +21,7 @@ use rookery_engine::verify::shared_secret::HmacAlgorithm;
 
 use crate::binding;
 use crate::id_token::{check_id_token, describe_role_claims};
+use crate::ignored::IgnoredField;
 use crate::issuer::{FetchCause, IssuerClient};
 use crate::settings::plan::authenticator_precedence;
 use crate::sources::Identities;
@@ -42,6 +43,10 @@ fn passed(step: &'static str, detail: impl Display) -> IdentityCheck {
 
 fn failed(step: &'static str, detail: impl Display) -> IdentityCheck {
     IdentityCheck { ok: false, ..passed(step, detail) }
+}
+
+fn ignored(field: IgnoredField) -> IdentityCheck {
+    passed("ignored", field.explanation())
 }
 
 impl Identities {
@@ -112,6 +117,7 @@ impl Identities {
         let until =
             identity.expires_at.map(|at| format!("; the connection would be closed at {}", at.rfc3339()));
         checks.push(passed("claims", format!("the token is valid{}", until.unwrap_or_default())));
+        checks.extend(IgnoredField::in_token(token.claims()).map(ignored));
         Ok(self.catalog().read(|catalog| check_admission(catalog, identity)))
     }
 
@@ -139,6 +145,7 @@ impl Identities {
             return vec![failed("username", format!("the service would not be called: {why}"))];
         }
         let client = self.authenticator(authenticator);
+        let mut checks = vec![passed("request", "the service sent a valid response")];
         let verdict = match client.ask(request).await {
             Err(error) => return vec![failed("request", error)],
             Ok(None) if is_probe => {
@@ -146,11 +153,13 @@ impl Identities {
             }
             Ok(Some(_)) if is_probe => failed("login", "the service allowed a random username and password"),
             Ok(None) => failed("login", "the service denied the username or password"),
-            Ok(Some(device)) => {
-                self.catalog().read(|catalog| check_admission(catalog, client.identity(device)))
+            Ok(Some(allowed)) => {
+                checks.extend(allowed.ignored.into_iter().map(ignored));
+                self.catalog().read(|catalog| check_admission(catalog, client.identity(allowed.device)))
             }
         };
-        vec![passed("request", "the service sent a valid response"), verdict]
+        checks.push(verdict);
+        checks
     }
 
     fn bypass_reason(

@@ -25,6 +25,7 @@ use tokio::time::sleep;
 
 use crate::authenticator::AuthenticatorClient;
 use crate::binding;
+use crate::ignored::IgnoredField;
 use crate::issuer::{FetchCause, IssuerClient, TokenFailure};
 use crate::settings::plan::{self, IdentityPlan, WantedIdentity};
 use crate::statistics::SourceStatistics;
@@ -137,13 +138,15 @@ impl Identities {
         issuer: &Arc<Issuer>,
         token: &Arc<SignedJwt>,
     ) -> Result<ExternalIdentity, ExternalRefusal> {
+        let client = self.issuer(issuer);
         // An unverified token is not attributed to a device, or anyone could write to any device's log.
-        self.issuer(issuer).verify_signature(token).await.map_err(|failure| match failure {
+        client.verify_signature(token).await.map_err(|failure| match failure {
             TokenFailure::Invalid(invalid) => ExternalRefusal::from(invalid),
             TokenFailure::Unavailable(_) => {
                 ExternalRefusal::new(Refusal::IssuerUnavailable, "the issuer's keys cannot be fetched now")
             }
         })?;
+        client.statistics.log_ignored(IgnoredField::in_token(token.claims()));
         binding::identify(issuer, token).map_err(|refusal| {
             self.catalog().read(|catalog| binding::attribute(catalog, issuer, token.claims(), refusal))
         })

@@ -1,5 +1,6 @@
 //! An issuer's or authenticator's counters and last failure on this node, for metrics and warnings.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use rookery_engine::mqtt::reason::Reason;
 use smol_str::SmolStr;
 
 use crate::http::ProviderError;
+use crate::ignored::IgnoredField;
 use crate::settings::resource::IdentityKind;
 
 const LOG_TARGET: &str = "rookery::identity";
@@ -35,6 +37,7 @@ pub struct SourceStatistics {
     counters: Counters,
     failure: Mutex<Option<(Instant, ProviderError)>>,
     logged_at: Mutex<Option<Instant>>,
+    logged_fields: Mutex<BTreeSet<IgnoredField>>,
 }
 
 impl SourceStatistics {
@@ -45,6 +48,7 @@ impl SourceStatistics {
             counters: Counters::default(),
             failure: Mutex::default(),
             logged_at: Mutex::default(),
+            logged_fields: Mutex::default(),
         }
     }
 
@@ -69,6 +73,13 @@ impl SourceStatistics {
         if logged_at.is_none_or(|at| now - at >= LOG_INTERVAL) {
             *logged_at = Some(now);
             tracing::warn!(target: LOG_TARGET, "{} {} is unavailable: {error}", self.kind.as_str(), self.name);
+        }
+    }
+
+    /// Logs each field the first time that the source sends it.
+    pub(crate) fn log_ignored(&self, fields: impl IntoIterator<Item = IgnoredField>) {
+        for field in fields.into_iter().filter(|field| self.logged_fields.lock().insert(*field)) {
+            tracing::warn!(target: LOG_TARGET, "{} {}: {}", self.kind.as_str(), self.name, field.explanation());
         }
     }
 
