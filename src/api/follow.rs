@@ -41,6 +41,11 @@ pub const MESSAGES_PER_SECOND_MAX: u32 = 500;
 /// Maximum bytes buffered for a view's caller. Further messages are dropped.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The stored messages that a view may begin with, beside the two limits above. This is twice what the console's tree
+/// holds, because a wide filter repeats messages under their aliases.
+const STORED_MESSAGES_MAX: usize = 2000;
+const STORED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// How often dropped messages are reported while no others arrive, and the window of [`MESSAGES_PER_SECOND_MAX`].
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -85,6 +90,8 @@ impl ViewMetadata {
             {
                 message.at = Some(convert::timestamp(stored.at));
                 message.retain |= stored.at < self.begun;
+                // A buffered message then shares its memory with the catalog.
+                message.payload = stored.payload.clone();
                 publisher = author::of_stored(catalog, &space, &topic, stored.publishing_device());
             }
             if message.publisher_id.is_empty() {
@@ -114,6 +121,31 @@ impl PublisherFilter {
     fn matches(&self, publisher_id: &str, client_id: &str) -> bool {
         (self.publisher_id.is_empty() || self.publisher_id == publisher_id)
             && (self.client_id.is_empty() || self.client_id == client_id)
+    }
+}
+
+/// What remains of a view's allowance for stored messages. These arrive in one burst, which the rate limit would cut.
+struct StoredAllowance {
+    begun: Timestamp,
+    messages: usize,
+    bytes: usize,
+}
+
+impl StoredAllowance {
+    fn new() -> Self {
+        Self { begun: clock::now(), messages: STORED_MESSAGES_MAX, bytes: STORED_BYTES_MAX }
+    }
+
+    /// Deducts a message if it was stored before the view began, and fits.
+    fn take(&mut self, message: &pb::Message, bytes: usize) -> bool {
+        let begun = convert::timestamp(self.begun);
+        let is_older = message.at.is_some_and(|at| (at.seconds, at.nanos) < (begun.seconds, begun.nanos));
+        let is_covered = message.retain && is_older && self.messages > 0 && bytes <= self.bytes;
+        if is_covered {
+            self.messages -= 1;
+            self.bytes -= bytes;
+        }
+        is_covered
     }
 }
 
@@ -198,6 +230,7 @@ impl Viewer {
         let mut second = interval(SECOND);
         second.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut left, mut left_out) = (MESSAGES_PER_SECOND_MAX, 0);
+        let mut allowance = StoredAllowance::new();
         loop {
             let message = tokio::select! {
                 () = sender.closed() => break,
@@ -235,7 +268,8 @@ impl Viewer {
                 }
             };
             let bytes = message.as_ref().map_or(0, prost::Message::encoded_len);
-            let permit = Arc::clone(&room).try_acquire_many_owned(weight(bytes));
+            let is_exempt = message.as_ref().is_some_and(|it| allowance.take(it, bytes));
+            let permit = Arc::clone(&room).try_acquire_many_owned(if is_exempt { 0 } else { weight(bytes) });
             let is_message = message.is_some();
             let sent = permit.ok().and_then(|permit| {
                 sender.try_send(Ok((pb::FollowResponse { message, left_out }, permit))).ok()
@@ -243,7 +277,7 @@ impl Viewer {
             match sent {
                 Some(()) => {
                     left_out = 0;
-                    left -= u32::from(is_message);
+                    left -= u32::from(is_message && !is_exempt);
                 }
                 None => left_out += u64::from(is_message),
             }
@@ -294,7 +328,7 @@ pub struct ViewSender {
 impl ViewSender {
     /// The sender and its receiver.
     pub fn new() -> (Self, mpsc::Receiver<Waiting>) {
-        let (sender, receiver) = mpsc::channel(MESSAGES_PER_SECOND_MAX as usize);
+        let (sender, receiver) = mpsc::channel(MESSAGES_PER_SECOND_MAX as usize + STORED_MESSAGES_MAX);
         (Self { sender, room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)) }, receiver)
     }
 }
@@ -305,6 +339,39 @@ mod tests {
     use rookery_engine::mqtt::packet::publish::PublishRef;
 
     use super::*;
+
+    /// How many of 3,000 retained messages a view passes on within one second, to a caller that reads afterwards.
+    async fn passed_on(payload_bytes: usize, are_stored: bool) -> usize {
+        let (near, mut session) = tokio::io::duplex(64 * 1024);
+        let viewer = Viewer { stream: near, received: ReceiveBuffer::new(LIMITS) };
+        let (caller, mut answers) = ViewSender::new();
+        let stored_at = are_stored.then(Default::default);
+        let corrected = move |message: pb::Message| pb::Message { at: stored_at.or(message.at), ..message };
+        tokio::spawn(viewer.run(caller, PublisherFilter::default(), corrected));
+        // The view's first tick renews the rate limit, so it must precede the messages.
+        tokio::time::advance(SECOND / 10).await;
+        let (mut packet, payload) = (Vec::new(), vec![7; payload_bytes]);
+        let publish = PublishRef { topic: "a", payload: &payload, retain: true, ..PublishRef::default() };
+        encode_publish(&mut packet, Version::V5, &publish).unwrap();
+        for _ in 0..3000 {
+            session.write_all(&packet).await.unwrap();
+        }
+        drop(session);
+        let mut count = 0;
+        while let Some(Ok((answer, _))) = answers.recv().await {
+            count += usize::from(answer.message.is_some());
+        }
+        count
+    }
+
+    /// A view of 800 retained topics showed 500, and blamed the message rate.
+    #[tokio::test(start_paused = true)]
+    async fn stored_messages_have_their_own_bounded_allowance() {
+        assert_eq!(passed_on(10, true).await, 2500);
+        assert_eq!(passed_on(10, false).await, 500);
+        // 16 MiB and 4 MiB, and what was still in the stream when the caller began to read.
+        assert!((1040..1060).contains(&passed_on(20_000, true).await));
+    }
 
     #[tokio::test]
     async fn a_slow_caller_gets_a_drop_count_and_causes_no_backpressure() {

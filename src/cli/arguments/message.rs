@@ -36,7 +36,7 @@ pub enum MessageCommand {
     #[command(after_help = "Examples:\n  rookery message follow plant-7 -t '$devices/+/events/#'\n  \
         rookery message follow pump-1 --details\n\n\
         Following a device does not mark it as online or its commands as delivered.\n\
-        Up to 500 messages per second are shown; the rest are counted. Publishers are never slowed down.")]
+        Up to 500 new messages per second are shown; the rest are counted. Publishers are never slowed down.")]
     Follow(FollowMessages),
 }
 
