@@ -264,7 +264,8 @@ impl SchemaWriter {
             }
             _ => "",
         };
-        format!("{comment} {addition}").trim().to_owned()
+        let sentences = [comment, addition.to_owned(), range_text(field), oneof_text(field)];
+        sentences.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
     fn comment(&mut self, file: &FileDescriptor, path: &[i32]) -> String {
@@ -278,6 +279,32 @@ type RulesByField = HashMap<String, &'static FieldRules>;
 fn rules_of(message: &MessageDescriptor) -> RulesByField {
     let fields = validate::rules_of(message).into_iter().flat_map(|rules| &rules.fields);
     fields.map(|rules| (rules.name.clone(), rules)).collect()
+}
+
+/// The range of an integer. Like [`oneof_text`], this is only described, because further schema keywords would change
+/// the types of generated clients.
+fn range_text(field: &FieldDescriptor) -> String {
+    let rule = rules_of(field.parent_message()).get(field.name()).copied();
+    let range = rule.and_then(|it| it.value.as_ref());
+    let type_max = matches!(field.kind(), Kind::Uint32 | Kind::Fixed32).then_some(u64::from(u32::MAX));
+    match (range.map(|it| it.min), range.and_then(|it| it.max).or(type_max)) {
+        (min, Some(max)) => format!("Range: {} to {max}.", min.unwrap_or(0)),
+        (Some(min), None) => format!("Minimum: {min}."),
+        (None, None) => String::new(),
+    }
+}
+
+/// Names the fields that exclude each other. An `optional` field is alone in its group, and needs no text.
+fn oneof_text(field: &FieldDescriptor) -> String {
+    let Some(group) = field.containing_oneof().filter(|it| it.fields().len() > 1) else {
+        return String::new();
+    };
+    let names: Vec<_> = group.fields().map(|it| format!("`{}`", it.json_name())).collect();
+    if validate::rules_of(field.parent_message()).is_some_and(|it| it.exactly_one.contains(&group)) {
+        format!("Exactly one of these must be set: {}.", names.join(", "))
+    } else {
+        format!("At most one of these can be set: {}.", names.join(", "))
+    }
 }
 
 fn comments(file: &FileDescriptor) -> HashMap<Vec<i32>, String> {
@@ -384,6 +411,22 @@ mod tests {
         for reference in found {
             assert!(document.pointer(&reference[1..]).is_some_and(|it| !it.is_null()), "{reference}");
         }
+    }
+
+    /// The document did not say which fields exclude each other, or which numbers the server rejects.
+    #[test]
+    fn descriptions_have_ranges_and_oneof_groups() {
+        let described = |message: &str, field: &str| {
+            SchemaWriter::default().description(&known(message).get_field_by_name(field).unwrap())
+        };
+        assert!(
+            described("rookery.admin.v1.ListSessionsRequest", "page_size").ends_with("Range: 0 to 1000.")
+        );
+        assert!(described("rookery.admin.v1.SessionDetails", "keep_alive_s").ends_with("0 to 4294967295."));
+        let folder = described("yandex.cloud.iot.devices.v1.ListDevicesRequest", "folder_id");
+        assert!(folder.ends_with("Exactly one of these must be set: `registryId`, `folderId`."), "{folder}");
+        assert!(described("yandex.cloud.operation.Operation", "error").contains("At most one of these"));
+        assert!(described("rookery.devices.v1.Command", "status").contains("`waiting`, `sent`"));
     }
 
     fn each_object<'a>(json: &'a Json, found: &mut Vec<&'a Json>) {
