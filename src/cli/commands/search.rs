@@ -24,15 +24,20 @@ use crate::resource::{DEVICE, Pages, REGISTRY, entries, typed};
 
 const PAGE_MAX: u32 = 1000;
 
-const DEVICE_COLUMNS: [Column; 5] =
-    [ID, NAME, Column::new("ONLINE", "online"), SINCE, Column::new("REGISTRY", "registry_name").place(2)];
+const DEVICE_COLUMNS: [Column; 5] = [
+    ID,
+    NAME.whole(),
+    Column::new("ONLINE", "online"),
+    SINCE.place(4),
+    Column::new("REGISTRY", "registry_name").place(5),
+];
 
-const TYPE: Column = Column::new("TYPE", "type");
-const DISABLED: Column = Column::new("DISABLED", "disabled");
-const VIA_GATEWAY: Column = Column::new("VIA GATEWAY", "via_gateway");
-const SILENT: Column = Column::new("SILENT", "silent");
-const LAST_REPORT: Column = Column::new("LAST REPORT", "last_report_time");
-const SILENT_AFTER: Column = Column::new("SILENT AFTER", "silent_after").place(3);
+const TYPE: Column = Column::new("TYPE", "type").place(2);
+const DISABLED: Column = Column::new("DISABLED", "disabled").place(1);
+const VIA_GATEWAY: Column = Column::new("VIA GATEWAY", "via_gateway").place(2);
+const SILENT: Column = Column::new("SILENT", "silent").place(1);
+const LAST_REPORT: Column = Column::new("LAST REPORT", "last_report_time").place(3);
+const SILENT_AFTER: Column = Column::new("SILENT AFTER", "silent_after").place(6);
 
 const COUNT_COLUMNS: &[Column] = &[Column::new("VALUE", "value"), Column::new("DEVICES", "devices")];
 
@@ -225,6 +230,21 @@ fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::table::narrow;
+
+    /// At 80 columns names were split across lines, and at 60 the table was wider than the terminal.
+    #[test]
+    fn a_terminal_shows_whole_names_and_drops_other_columns() {
+        let row = r#"{"id":"are0a1n5hut63eq735v8","name":"riga-north-pump-000123","online":false,"type":"service",
+            "disabled":true,"via_gateway":true,"silent":true,"last_report_time":"2026-12-23T08:05:01Z"}"#;
+        let rows: [Value; 1] = [serde_json::from_str(row).unwrap()];
+        for width in 60..140 {
+            let table = narrow(&summary_columns(&rows, None), &rows, width);
+            assert!(table.lines().all(|line| line.len() <= width), "{table}");
+            assert!(table.contains("| are0a1n5hut63eq735v8 | riga-north-pump-000123 |"), "{table}");
+            assert!(width < 80 || table.contains("| DISABLED | SILENT |"), "{table}");
+        }
+    }
 
     fn optional_headings(row: &str, extra_column: Option<Column>) -> Vec<&'static str> {
         let row: Value = serde_json::from_str(row).unwrap();

@@ -111,7 +111,7 @@ pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
 }
 
 /// Renders a table for a terminal: orders columns by `place`, drops empty and overflowing ones, and wraps long text.
-fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
+pub(crate) fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String {
     let has_content =
         |column: &Column| rows.is_empty() || rows.iter().any(|row| !cell(row, column).is_empty());
     let mut columns: Vec<Column> = columns.iter().copied().filter(has_content).collect();
