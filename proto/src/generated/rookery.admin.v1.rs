@@ -3308,6 +3308,10 @@ pub struct ListSessionsRequest {
     /// Only sessions in this folder.
     #[prost(string, tag = "10")]
     pub folder_id: ::prost::alloc::string::String,
+    /// Only connections from this IPv4 or IPv6 address. Cannot be combined with `offline`. Nodes of release 0.8.0 and
+    /// earlier ignore this field in gRPC, and reject it in REST.
+    #[prost(string, tag = "11")]
+    pub address: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ListSessionsRequest`.
 pub mod list_sessions_request {
@@ -3707,6 +3711,12 @@ pub struct RouteTarget {
     /// The name of the shared subscription, if the recipient is one. One member would receive the message.
     #[prost(string, tag = "7")]
     pub group: ::prost::alloc::string::String,
+    /// The name of the entity in `entity_id`; empty if it has none.
+    #[prost(string, tag = "8")]
+    pub entity_name: ::prost::alloc::string::String,
+    /// `registry`, `device` or `broker`.
+    #[prost(string, tag = "9")]
+    pub entity_type: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RouteTarget {
     const NAME: &'static str = "RouteTarget";

@@ -2341,6 +2341,10 @@ pub struct ListDeviceSummariesRequest {
     /// the pages so far.
     #[prost(bool, tag = "10")]
     pub skip_total: bool,
+    /// Only the devices with these IDs, which are looked up without a scan. Unknown IDs, and devices that the caller may
+    /// not see, are omitted.
+    #[prost(string, repeated, tag = "11")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// `device`, `user` or `service`. If empty, lists all types.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
@@ -2556,6 +2560,47 @@ impl ::prost::Name for DeviceSummary {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.DeviceSummary".into()
+    }
+}
+/// Selects the devices to count.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetDeviceCountsRequest {
+    /// If empty, counts the devices of all registries.
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetDeviceCountsRequest {
+    const NAME: &'static str = "GetDeviceCountsRequest";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.GetDeviceCountsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.GetDeviceCountsRequest".into()
+    }
+}
+/// Numbers of devices, without users and services.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeviceCounts {
+    #[prost(uint64, tag = "1")]
+    pub total: u64,
+    /// Absent if the responding node is not serving.
+    #[prost(uint64, optional, tag = "2")]
+    pub online: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub silent: u64,
+    /// The number of users and services.
+    #[prost(uint64, tag = "4")]
+    pub applications: u64,
+}
+impl ::prost::Name for DeviceCounts {
+    const NAME: &'static str = "DeviceCounts";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.DeviceCounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.DeviceCounts".into()
     }
 }
 /// Names the device.
@@ -2879,6 +2924,12 @@ pub struct RefusedClient {
     /// The registry whose CA signed the client certificate, if any.
     #[prost(string, tag = "16")]
     pub registry_id: ::prost::alloc::string::String,
+    /// The name of the entity in `entity_id`; empty if it has none.
+    #[prost(string, tag = "17")]
+    pub entity_name: ::prost::alloc::string::String,
+    /// `registry`, `device` or `broker`. Empty if there is no such entity, or it has been deleted.
+    #[prost(string, tag = "18")]
+    pub entity_type: ::prost::alloc::string::String,
     /// The device name that this CA's settings derive from the certificate, if any.
     #[prost(string, tag = "120")]
     pub device_name: ::prost::alloc::string::String,
@@ -3054,6 +3105,12 @@ pub struct WarningCase {
     /// Orders the cases of one kind. Higher is worse.
     #[prost(uint64, tag = "8")]
     pub weight: u64,
+    /// The name of a rollout of the registry in `entity_id`.
+    #[prost(string, tag = "20")]
+    pub rollout_name: ::prost::alloc::string::String,
+    /// Whether `session_id` is the ID of a shared subscription.
+    #[prost(bool, tag = "21")]
+    pub shared_subscription: bool,
 }
 impl ::prost::Name for WarningCase {
     const NAME: &'static str = "WarningCase";
@@ -3181,6 +3238,30 @@ pub mod status_service_client {
             req.extensions_mut()
                 .insert(
                     GrpcMethod::new("rookery.fleet.v1.StatusService", "ListDevices"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Counts the devices that the caller may see. Unlike a search, this takes no longer in a large fleet.
+        pub async fn get_device_counts(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetDeviceCountsRequest>,
+        ) -> std::result::Result<tonic::Response<super::DeviceCounts>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.fleet.v1.StatusService/GetDeviceCounts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.fleet.v1.StatusService", "GetDeviceCounts"),
                 );
             self.inner.unary(req, path, codec).await
         }
@@ -3336,6 +3417,13 @@ pub mod status_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn get_device_counts_codec() -> crate::server::UnaryCodec<
+        super::GetDeviceCountsRequest,
+        super::DeviceCounts,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn get_device_status_codec() -> crate::server::UnaryCodec<
         super::GetDeviceStatusRequest,
         super::DeviceStatus,
@@ -3379,6 +3467,11 @@ pub mod status_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListDeviceSummariesResponse>, Status>,
         > + Send;
+        /// Counts the devices that the caller may see. Unlike a search, this takes no longer in a large fleet.
+        fn get_device_counts(
+            &self,
+            request: Request<super::GetDeviceCountsRequest>,
+        ) -> impl Future<Output = Result<Response<super::DeviceCounts>, Status>> + Send;
         /// Explains why a device is online or offline, with the supporting events.
         fn get_device_status(
             &self,
@@ -3464,6 +3557,12 @@ pub mod status_service_server {
                     call.unary(
                         list_devices_codec(),
                         |it, request| async move { it.list_devices(request).await },
+                    )
+                }
+                "/rookery.fleet.v1.StatusService/GetDeviceCounts" => {
+                    call.unary(
+                        get_device_counts_codec(),
+                        |it, request| async move { it.get_device_counts(request).await },
                     )
                 }
                 "/rookery.fleet.v1.StatusService/GetDeviceStatus" => {

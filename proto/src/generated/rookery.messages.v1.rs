@@ -602,7 +602,8 @@ pub mod message_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Opens a live view, which streams matching stored messages and then new messages from all nodes. The view is listed
-        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted.
+        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted. The first 2000 stored
+        /// messages, up to 16 MiB, do not count toward that rate.
         pub async fn follow(
             &mut self,
             request: impl tonic::IntoRequest<super::FollowRequest>,
@@ -754,7 +755,8 @@ pub mod message_service_server {
             + Send
             + 'static;
         /// Opens a live view, which streams matching stored messages and then new messages from all nodes. The view is listed
-        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted.
+        /// as a session of the registry or broker. Messages beyond 500 per second are omitted and counted. The first 2000 stored
+        /// messages, up to 16 MiB, do not count toward that rate.
         fn follow(
             &self,
             request: Request<super::FollowRequest>,

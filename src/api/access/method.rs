@@ -143,7 +143,7 @@ impl Method {
                 | "rookery.outputs.v1.OutputService",
                 "List",
             )
-            | ("rookery.fleet.v1.StatusService", "ListDevices" | "ListWarnings")
+            | ("rookery.fleet.v1.StatusService", "ListDevices" | "GetDeviceCounts" | "ListWarnings")
             | ("rookery.fleet.v1.HistoryService", _)
             | ("rookery.messages.v1.MessageService", "Trace")
             | ("rookery.devices.v1.CredentialService", "ListCertificates") => FolderScope::Filtered,

@@ -1,6 +1,7 @@
 //! Converts sessions. The catalog stores a persistent session and its connection separately, and the API merges them.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rookery_engine::actors::shard::meter::ConnectionMeters;
@@ -19,7 +20,9 @@ use rookery_proto::rookery::node::v1::FolderList;
 use smol_str::SmolStr;
 
 use super::{entity_type, timestamp};
+use crate::api::error::ApiError;
 use crate::api::operators::{Overview, member_name};
+use crate::api::validate::FieldViolation;
 
 /// The catalog records of one client: its connection, its persistent session, or both.
 pub struct SessionParts<'a> {
@@ -98,6 +101,16 @@ impl<'a> SessionParts<'a> {
             partition: QueueAddress::of(id)?.partition.into(),
             queue: queue.map(queue_state),
         })
+    }
+}
+
+/// The address that a request for sessions selects, if any.
+pub fn selected_address(request: &pb::ListSessionsRequest) -> Result<Option<IpAddr>, ApiError> {
+    let invalid = |rule: &str| ApiError::from(FieldViolation::new("address", rule));
+    match request.address.as_str() {
+        "" => Ok(None),
+        _ if request.offline => Err(invalid("cannot be combined with offline")),
+        text => text.parse().map(Some).map_err(|_| invalid("must be an IPv4 or IPv6 address without a port")),
     }
 }
 

@@ -13,7 +13,9 @@ use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept, run_blocking, space_of};
-use crate::api::convert::session::{SessionParts, allowed_folders, folders_from_pb, non_empty, traffic_rank};
+use crate::api::convert::session::{
+    SessionParts, allowed_folders, folders_from_pb, non_empty, selected_address, traffic_rank,
+};
 use crate::api::error::ApiError;
 use crate::api::operators::{ask, ask_all, find_member};
 use crate::api::queue_reports::QueueReports;
@@ -141,6 +143,7 @@ impl SessionService for SessionApi {
         };
         let filter = SessionFilter {
             client_id: non_empty(&request.client_id),
+            address: selected_address(&request)?,
             folders: folders_from_pb(folders.as_ref()),
             client_id_prefix: SmolStr::new(&request.client_id_prefix),
             node: node.map(|id| u32::try_from(id).unwrap_or(u32::MAX)),

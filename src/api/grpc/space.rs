@@ -8,6 +8,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceS
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
+use crate::api::convert::entity_type;
 use crate::api::convert::session::SessionParts;
 use crate::api::convert::shared_subscription::highest_qos;
 use crate::api::error::{ApiError, topic_not_allowed};
@@ -122,6 +123,8 @@ impl SpaceService for SpaceApi {
                 node: parts.as_ref().map(|it| it.node(&overview)).unwrap_or_default(),
                 session_id: session.map_or(found.session, |it| it.id).to_string(),
                 entity_id: session.map(|session| session.principal.id().to_owned()).unwrap_or_default(),
+                entity_name: session.map(|it| catalog.name_of(&it.principal).to_owned()).unwrap_or_default(),
+                entity_type: session.map(|it| entity_type(&it.principal).to_owned()).unwrap_or_default(),
                 client_id: parts.as_ref().map(|it| it.listed().client_id.to_string()).unwrap_or_default(),
                 topic: found.name.to_string(),
                 qos: group.and_then(|group| highest_qos(&catalog, group)).unwrap_or(found.qos).bits().into(),

@@ -18,6 +18,11 @@ pub fn add_halted(warnings: &mut WarningSet<'_>, catalog: &Catalog) {
             _ => format!("rollout {name}: a quota is reached"),
         };
         let registry = Principal::Registry(rollout.registry.clone());
-        warnings.add(&WarningKind::ROLLOUT_PAUSED, Affected::Entity(&registry), total.failed, &detail);
+        warnings.add(
+            &WarningKind::ROLLOUT_PAUSED,
+            Affected::Rollout(&registry, name.as_str()),
+            total.failed,
+            &detail,
+        );
     }
 }

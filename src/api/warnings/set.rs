@@ -24,6 +24,8 @@ pub enum Affected<'a> {
     Folder(&'a FolderId),
     /// A registry, device or broker.
     Entity(&'a Principal),
+    /// A rollout, by its registry and name.
+    Rollout(&'a Principal, &'a str),
     /// A connection, persistent session or shared subscription.
     Session(SessionId),
 }
@@ -97,12 +99,16 @@ impl<'a> WarningSet<'a> {
                 ..pb::WarningCase::default()
             }),
             Affected::Entity(principal) => self.describe_entity(principal),
+            Affected::Rollout(registry, name) => {
+                Some(pb::WarningCase { rollout_name: name.to_owned(), ..self.describe_entity(registry)? })
+            }
             Affected::Session(id) => {
                 let session = self.catalog.session(id)?;
                 let case = self.describe_entity(&session.principal)?;
-                let noun = if id.is_shared_subscription() { "shared subscription" } else { "client" };
+                let shared_subscription = id.is_shared_subscription();
+                let noun = if shared_subscription { "shared subscription" } else { "client" };
                 let subject = format!("{}, {noun} {:?}", case.subject, session.client_id.to_string());
-                Some(pb::WarningCase { subject, session_id: id.to_string(), ..case })
+                Some(pb::WarningCase { subject, session_id: id.to_string(), shared_subscription, ..case })
             }
         }
     }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::{INSPECTION_MAX, busy};
-use crate::api::convert::session::{folders_from_pb, non_empty, traffic, traffic_rank};
+use crate::api::convert::session::{folders_from_pb, non_empty, selected_address, traffic, traffic_rank};
 
 /// How many slots a shard reads at a time. It serves its clients between two pages.
 const PAGE_SLOTS: Threshold<u32> = Threshold::new(4096, 2);
@@ -53,6 +53,7 @@ pub async fn busiest(environment: &Environment, asked: AskBusiest) -> Result<Nod
         space,
         entity: non_empty(&request.entity_id),
         client_id: non_empty(&request.client_id),
+        address: selected_address(&request)?,
         client_id_prefix: request.client_id_prefix.as_str().into(),
         folders: folders_from_pb(asked.folders.as_ref()),
         ..SessionFilter::default()

@@ -36,6 +36,9 @@ const REFUSED_COLUMNS: &[Column] = &[
 /// Shown only if a CA derives a device name that differs from the certificate's common name.
 const DEVICE_NAME: Column = Column::new("DEVICE NAME", "device_name").place(1);
 
+/// Shown only if the name of a known client differs from its username. In piped output it follows the released columns.
+const ENTITY_NAME: Column = Column::new("NAME", "entity_name").whole();
+
 const REMEDY: Column = Column::new("REMEDY", "remedy");
 
 const BACKLOG_COLUMNS: &[Column] = &[
@@ -91,12 +94,14 @@ impl CommandContext {
         let has_other_name =
             |client: &Value| !["", client.text("common_name")].contains(&client.text("device_name"));
         let device_name: &[Column] = if clients.iter().any(has_other_name) { &[DEVICE_NAME] } else { &[] };
+        let is_named = |client: &Value| !["", client.text("login")].contains(&client.text("entity_name"));
+        let name: &[Column] = if clients.iter().any(is_named) { &[ENTITY_NAME] } else { &[] };
         if self.format == Format::Text && terminal::width().is_some() {
             // A terminal is too narrow for the REMEDY column, so print the remedies below the table.
-            self.print_rows(&[REFUSED_COLUMNS, device_name].concat(), clients.clone())?;
+            self.print_rows(&[name, REFUSED_COLUMNS, device_name].concat(), clients.clone())?;
             write(&terminal::fitted(&remedies(&clients)))?;
         } else {
-            self.print_rows(&[REFUSED_COLUMNS, device_name, &[REMEDY]].concat(), clients.clone())?;
+            self.print_rows(&[REFUSED_COLUMNS, device_name, &[REMEDY], name].concat(), clients.clone())?;
         }
         if clients.iter().any(|client| !client.text("fingerprint").is_empty()) {
             remark(

@@ -61,7 +61,7 @@ rookery.fleet.v1.RetainedService viewer: GetRetained denied: SetRetained
 rookery.fleet.v1.RuleService viewer: GetRights GetRules denied: SetRules
 rookery.fleet.v1.SettingsService viewer: GetSettings denied: UpdateSettings
 rookery.fleet.v1.StatusService
-    viewer: GetBackendStatus GetDeviceStatus ListBacklogs ListDevices ListRefusedClients ListWarnings
+    viewer: GetBackendStatus GetDeviceCounts GetDeviceStatus ListBacklogs ListDevices ListRefusedClients ListWarnings
 rookery.identity.v1.AuthenticatorService denied: Delete Get List Put Test
 rookery.identity.v1.IssuerService denied: Delete Get List Put Test
 rookery.messages.v1.MessageService reader: Follow ReadStored Trace denied: DeleteStored Publish

@@ -126,7 +126,7 @@ rookery.fleet.v1.SettingsService
   vREA: GetSettings
 rookery.fleet.v1.StatusService
   -: ListBacklogs ListRefusedClients
-  vREA: GetBackendStatus GetDeviceStatus ListDevices ListWarnings
+  vREA: GetBackendStatus GetDeviceCounts GetDeviceStatus ListDevices ListWarnings
 rookery.identity.v1.AuthenticatorService
   -: Delete Get List Put Test
 rookery.identity.v1.IssuerService

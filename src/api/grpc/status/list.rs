@@ -55,6 +55,9 @@ impl DeviceListing {
         let token = if order.by == Order::Latest { "" } else { &request.page_token };
         let start =
             PageStart::decode(token, |fields| DeviceCursor::parse(fields, order)).map_err(ApiError::from)?;
+        if !request.ids.is_empty() {
+            return self.scan_all(search.among(&request.ids, &self.catalog), &start, search.size);
+        }
         if order.by == Order::Unspecified && request.count_by.is_empty() && start.offset() == 0 {
             let search = DeviceSearch { after: start.cursor().map(DeviceCursor::position), ..search.clone() };
             let totals = start.cursor().map(|it| it.totals.clone()).unwrap_or_default();

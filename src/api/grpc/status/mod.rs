@@ -2,9 +2,10 @@
 //!
 //! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions, and pages through an [`order`] with a
 //! [`cursor`]. [`device`] and [`backend`] diagnose one client from the [`events`] on all nodes, and [`denied_topic`]
-//! consults the topic rules. [`warnings`] reports on the whole fleet.
+//! consults the topic rules. [`counts`] and [`warnings`] report on the whole fleet.
 
 mod backend;
+mod counts;
 mod cursor;
 mod denied_topic;
 mod device;
@@ -29,7 +30,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, limit};
+use super::call::{Backend, accept, limit, run_blocking};
 use crate::api::convert;
 use crate::api::convert::session::SessionParts;
 
@@ -80,6 +81,19 @@ impl StatusService for StatusApi {
                 .map_err(|_| Status::internal("the search failed"))?,
         };
         found.map(Response::new)
+    }
+
+    async fn get_device_counts(
+        &self,
+        request: Request<pb::GetDeviceCountsRequest>,
+    ) -> Result<Response<pb::DeviceCounts>, Status> {
+        let (call, request) = accept(request)?;
+        let (catalog, is_stale) =
+            (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
+        let counting =
+            run_blocking(move || counts::count(&catalog, &call.caller.token, &request.registry_id));
+        let counts = counting.await??;
+        Ok(Response::new(pb::DeviceCounts { online: counts.online.filter(|_| !is_stale), ..counts }))
     }
 
     async fn get_device_status(
@@ -153,6 +167,10 @@ impl StatusService for StatusApi {
                 }
                 if client.entity_id.is_empty() {
                     client.entity_id = owner_since(&client, &catalog).unwrap_or_default();
+                }
+                if let Some(entity) = catalog.principal(&client.entity_id) {
+                    client.entity_name = catalog.name_of(&entity).into();
+                    client.entity_type = convert::entity_type(&entity).into();
                 }
                 Some(client)
             });

@@ -4,7 +4,7 @@
 //! searchable text is therefore copied into one contiguous buffer, which is reused until a device changes. A search
 //! that needs no total instead reads the catalog from its cursor on, and stops when the page is full.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -54,6 +54,35 @@ impl DeviceSearch {
         let folder = &registry.attributes.folder_id;
         self.registry.as_ref().is_none_or(|id| *id == registry.id)
             && self.reader.as_ref().is_none_or(|token| token.allows_in(folder, ApiAction::Read))
+    }
+
+    /// The matching devices among those with these IDs, without pagination. Visits no other device.
+    pub fn among(&self, ids: &[String], catalog: &Catalog) -> Vec<Arc<Device>> {
+        let ids: BTreeSet<&str> = ids.iter().map(String::as_str).collect();
+        let mut matches = self.matcher(catalog);
+        ids.into_iter()
+            .filter_map(|id| catalog.device(id))
+            .filter(|device| catalog.registry(device.registry_id.as_str()).is_some_and(|it| self.covers(it)))
+            .filter(|device| !self.text.trim().contains(SEPARATOR) && matches(device))
+            .cloned()
+            .collect()
+    }
+
+    /// Tests a device's type, text and presence.
+    fn matcher<'a>(&'a self, catalog: &'a Catalog) -> impl FnMut(&Device) -> bool + 'a {
+        let text = self.text.trim();
+        let (terms, mut buffer) = (patterns(text), String::new());
+        let mut has_terms = move |device: &Device| {
+            buffer.clear();
+            append_text(&mut buffer, device);
+            buffer.make_ascii_lowercase();
+            contains_all(&buffer, &terms)
+        };
+        move |device: &Device| {
+            self.device_type.is_none_or(|wanted| device.device_type == wanted)
+                && (text.is_empty() || has_terms(device))
+                && self.is_online.is_none_or(|wanted| catalog.online_since(device).is_some() == wanted)
+        }
     }
 }
 
@@ -305,18 +334,10 @@ impl Catalog {
         let lists = registries.map(move |it| self.index.devices_by_name.starting(it.id.as_str(), start));
         let key =
             |device: &&'a Arc<Device>| -> (&'a str, &'a str) { (device.name.as_str(), device.id.as_str()) };
-        let (terms, mut buffer) = (patterns(text), String::new());
-        let mut has_terms = move |device: &Device| {
-            buffer.clear();
-            append_text(&mut buffer, device);
-            buffer.make_ascii_lowercase();
-            contains_all(&buffer, &terms)
-        };
-        merge_by_key(lists, key).skip_while(move |device| Some(key(device)) <= after).filter(move |device| {
-            search.device_type.is_none_or(|wanted| device.device_type == wanted)
-                && (text.is_empty() || has_terms(device))
-                && search.is_online.is_none_or(|wanted| self.online_since(device).is_some() == wanted)
-        })
+        let mut matches = search.matcher(self);
+        merge_by_key(lists, key)
+            .skip_while(move |device| Some(key(device)) <= after)
+            .filter(move |device| matches(device))
     }
 
     /// When the device's oldest open connection began. Live views do not count.

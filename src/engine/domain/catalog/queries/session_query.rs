@@ -1,5 +1,6 @@
 //! Read-only queries for sessions.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -25,6 +26,8 @@ pub struct SessionFilter {
     pub client_id_prefix: SmolStr,
     /// The whole client ID.
     pub client_id: Option<SmolStr>,
+    /// The client's address. An IPv4 address also matches its IPv4-mapped form.
+    pub address: Option<IpAddr>,
     /// Restricts the list to these folders.
     pub folders: Option<Vec<FolderId>>,
     /// Selects only offline persistent sessions.
@@ -49,6 +52,9 @@ impl SessionFilter {
             && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
             && session.client_id.starts_with(self.client_id_prefix.as_str())
             && self.client_id.as_ref().is_none_or(|client_id| session.client_id == *client_id)
+            && self.address.is_none_or(|wanted| {
+                session.peer.is_some_and(|it| it.to_canonical() == wanted.to_canonical())
+            })
             && self.folders.as_ref().is_none_or(|folders| {
                 catalog.folder_of(&session.principal).is_some_and(|folder| folders.contains(folder))
             })
