@@ -4,9 +4,10 @@ import { t } from './i18n.js';
 import { untilReleased } from './press.js';
 
 const KEY = 'rookery.token';
+const GRPC_CODE_MAX = 16;
 
 /**
- * Tells `refused` when the token is no longer good, `reachable` whether the server answers (`detail`), and `stale` when
+ * Tells `refused` when the token is no longer good, `answered` when Rookery itself has responded, and `stale` when
  * `staleSince` begins or ends.
  */
 export const events = new EventTarget();
@@ -53,7 +54,9 @@ function address(path, query = {}) {
   const given = Object.entries(query)
     .flatMap(([name, value]) => [value].flat().map((each) => [name, each]))
     .filter(([, value]) => value !== undefined && value !== '' && value !== null);
-  return given.length ? `${path}?${new URLSearchParams(given)}` : path;
+  // IDs can contain these two characters, and escaping them could triple the length of a list of IDs.
+  const text = String(new URLSearchParams(given)).replace(/%3A|%40/g, decodeURIComponent);
+  return text ? `${path}?${text}` : path;
 }
 
 /** One call, which is not repeated after a new sign-in. */
@@ -78,17 +81,21 @@ export async function request(verb, path, options = {}) {
     });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
-    events.dispatchEvent(new CustomEvent('reachable', { detail: false }));
     throw new ApiError(0, { message: t('error.unreachable') });
   }
-  events.dispatchEvent(new CustomEvent('reachable', { detail: true }));
+  const problem = response.ok ? null : await response.json().catch(() => null);
+  signal?.throwIfAborted();
+  // A proxy's page says nothing about Rookery: its 404 is no deletion, and its 401 does not end the token.
+  const isOwn = response.ok ? /json/.test(response.headers.get('content-type')) : problem?.code <= GRPC_CODE_MAX;
+  if (!isOwn) throw new ApiError(0, { message: t('error.foreign', { status: String(response.status) }) });
   const wasStale = Boolean(staleSince);
   staleSince = response.headers.get('stale-since');
   if (wasStale !== Boolean(staleSince)) events.dispatchEvent(new Event('stale'));
+  events.dispatchEvent(new Event('answered'));
   if (response.ok) return response;
   if (response.status === 503 && verb === 'GET' && staleSince && !allowsStale)
     return request(verb, path, { query, signal, bearer });
-  throw new ApiError(response.status, await response.json().catch(() => null));
+  throw new ApiError(response.status, problem);
 }
 
 /**
@@ -117,6 +124,14 @@ function sorted(_, value) {
   return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
 }
 
+/**
+ * @param {Error} error from reading a response body
+ * @returns {never}
+ */
+function interrupted(error) {
+  throw error.name === 'AbortError' ? error : new ApiError(0, { message: t('error.unreachable') });
+}
+
 /** Reads. */
 export async function get(path, query, signal) {
   return JSON.parse(await exchange('GET', path, { query, signal }), sorted);
@@ -125,7 +140,7 @@ export async function get(path, query, signal) {
 /** A call whose body and answer are JSON as text, for documents whose numbers must keep their digits. */
 export async function exchange(verb, path, options) {
   try {
-    return await (await authorised(verb, path, options)).text();
+    return await (await authorised(verb, path, options)).text().catch(interrupted);
   } finally {
     await untilReleased(options?.signal);
   }
@@ -152,8 +167,10 @@ export async function* follow(path, query, signal) {
   const response = await authorised('GET', path, { query, signal });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
+  // Tells the caller that the stream is open, even if it stays quiet.
+  yield [];
   for (;;) {
-    const { done, value } = await reader.read();
+    const { done, value } = await reader.read().catch(interrupted);
     if (done) return;
     await untilReleased(signal);
     const lines = (rest + value).split('\n');

@@ -1,12 +1,14 @@
 // The beginning: sign in, build the frame, show the page of the address.
 //
 // In reading order: `dom` (elements), `i18n` and `format` (words and numbers), `json` and `csv` (documents and tables),
-// `api` (calls), `caller` (what the role allows), `router` (addresses), `parts/` (what pages share), `pages/` (one for
-// each entry of the navigation).
+// `api` (calls), `caller` (what the role allows), `tabs` (sharing a sign-in), `freshness` (the age of the data),
+// `router` (addresses), `parts/` (what pages share), `pages/` (one for each entry of the navigation).
 
 import { events, keptToken } from './api.js';
 import { caller, signIn } from './caller.js';
+import { setPageError } from './freshness.js';
 import { t } from './i18n.js';
+import { KINDS, pathOf } from './kinds.js';
 import { access } from './pages/access.js';
 import { audit } from './pages/audit.js';
 import { certificates } from './pages/certificates.js';
@@ -24,23 +26,35 @@ import { overview } from './pages/overview.js';
 import { refused } from './pages/refused.js';
 import { rolloutPage } from './pages/rollout.js';
 import { rollouts } from './pages/rollouts.js';
+import { routes } from './pages/routes.js';
+import { search } from './pages/search.js';
 import { sessions } from './pages/sessions.js';
 import { spacePage } from './pages/space.js';
 import { spaceList } from './pages/spaces.js';
 import { topics } from './pages/topics.js';
 import { trace } from './pages/trace.js';
 import { usage } from './pages/usage.js';
+import { untilDeleted } from './parts/deleted.js';
+import { rolloutPath } from './parts/rollouts.js';
 import { frame, useTheme } from './parts/shell.js';
-import { go, start } from './router.js';
+import { start } from './router.js';
 import { askForToken } from './sign_in.js';
 import { continueLogin } from './sso.js';
+import { connectTabs, inheritToken } from './tabs.js';
+
+/** @type {(kind: string, page: {id: string, signal: AbortSignal}, build?: Function) => Promise<HTMLElement>} */
+const entityPage = (kind, page, build = (inner) => spacePage(kind, inner)) =>
+  untilDeleted(KINDS[kind].page, pathOf(kind, page.id), page, build);
 
 const PAGES = {
   '': overview,
-  devices: (page) => (page.id ? devicePage(page) : devices(page)),
-  registries: (page) => (page.id ? spacePage('registry', page) : spaceList('registry', page)),
-  brokers: (page) => (page.id ? spacePage('broker', page) : spaceList('broker', page)),
-  rollouts: (page) => (page.name ? rolloutPage(page) : rollouts(page)),
+  devices: (page) => (page.id ? entityPage('device', page, devicePage) : devices(page)),
+  registries: (page) => (page.id ? entityPage('registry', page) : spaceList('registry', page)),
+  brokers: (page) => (page.id ? entityPage('broker', page) : spaceList('broker', page)),
+  rollouts: (page) =>
+    page.name ? untilDeleted('rollouts', rolloutPath(page.id, page.name), page, rolloutPage) : rollouts(page),
+  search,
+  routes,
   messages,
   topics,
   sessions,
@@ -63,6 +77,7 @@ const shell = document.getElementById('shell');
 
 /** Signs in with the token of this tab, or asks for one. */
 async function enter() {
+  await inheritToken();
   let reason = await continueLogin().catch((error) => t('sso.failed', { reason: error.message }));
   if (keptToken()) {
     try {
@@ -76,19 +91,20 @@ async function enter() {
   await askForToken(shell, reason);
 }
 
-/** `/` goes to the search of the page, or to that of the devices. */
+/** `/` goes to the search of the page, or to the search box. */
 function searchByKey(event) {
   const isCommand = event.ctrlKey || event.metaKey || event.altKey;
   const isElsewhere = event.target.closest('input, textarea, select') || document.querySelector('dialog[open]');
   if (event.key !== '/' || isCommand || isElsewhere) return;
   event.preventDefault();
-  const search = document.querySelector('main input[type=search]:not([hidden])');
-  if (search) search.focus();
-  else go('devices', { find: '1' });
+  const own = document.querySelector('main input[type=search]:not([hidden])');
+  (own ?? document.querySelector('[role=search] input')).focus();
 }
 
 useTheme();
 await enter();
+connectTabs();
+addEventListener('unhandledrejection', ({ reason }) => reason?.name === 'AbortError' || setPageError(reason?.message));
 const { main, showCaller } = frame(shell);
 events.addEventListener('refused', () =>
   askForToken(shell, t(caller.isLogin ? 'sso.ended' : 'sign_in.ended')).then(showCaller),

@@ -5,7 +5,7 @@ import { language, t } from './i18n.js';
 
 const whole = new Intl.NumberFormat(language, { maximumFractionDigits: 0 });
 const tenths = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
-const exactTime = new Intl.DateTimeFormat(language, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
+const exactTime = new Intl.DateTimeFormat(language, { dateStyle: 'medium', timeStyle: 'long', hourCycle: 'h23' });
 const dayOnly = new Intl.DateTimeFormat(language, { dateStyle: 'long' });
 const clockTime = new Intl.DateTimeFormat(language, { timeStyle: 'medium', hourCycle: 'h23' });
 const relative = new Intl.RelativeTimeFormat(language, { numeric: 'auto' });
@@ -15,6 +15,8 @@ export const rate = (value) => (value < 100 ? tenths : whole).format(value);
 export const exact = (time) => exactTime.format(new Date(time));
 export const day = (time) => dayOnly.format(new Date(time));
 export const clock = (time) => clockTime.format(new Date(time));
+/** The name of the local time zone, such as `GMT+2`, for lists whose times have no room for it. */
+export const zone = () => exactTime.formatToParts().find(({ type }) => type === 'timeZoneName').value;
 
 const SIZES = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
@@ -59,10 +61,13 @@ const lasted = (time) => duration((Date.now() - new Date(time)) / 1000);
 /** How long something lasts, such as `3 days`, with its beginning on hover. */
 export const howLong = (time) => make('time.lasts', { datetime: time, title: exact(time) }, lasted(time));
 
-setInterval(() => {
+function updateTimes() {
   if (document.hidden) return;
   for (const node of document.querySelectorAll('time[title]')) {
     const text = node.className === 'lasts' ? lasted(node.dateTime) : distance(node.dateTime);
     if (node.textContent !== text) node.textContent = text;
   }
-}, 10000);
+}
+
+setInterval(updateTimes, 10000);
+document.addEventListener('visibilitychange', updateTimes);

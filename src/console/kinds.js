@@ -2,6 +2,7 @@
 
 import { get, getAll } from './api.js';
 import { caller, setPageSpaces } from './caller.js';
+import { setPageError } from './freshness.js';
 import { link } from './router.js';
 
 export const KINDS = {
@@ -46,7 +47,11 @@ export async function loadSpaceFolders(signal) {
   // A global role is the same in every folder.
   if (!caller.grants.length) return;
   // If a request fails, a role in any folder counts, so the page hides no control that the server would allow.
-  const lists = await Promise.all(['registry', 'broker'].map((kind) => spaces(kind, signal).catch(() => [])));
+  const failed = (error) => {
+    if (!signal.aborted) setPageError(error.message);
+    return [];
+  };
+  const lists = await Promise.all(['registry', 'broker'].map((kind) => spaces(kind, signal).catch(failed)));
   setPageSpaces(lists.flat(), signal);
 }
 

@@ -1,6 +1,7 @@
 // Addresses are in the hash, so that pages can be linked and the back button works.
 
 import { fill, make } from './dom.js';
+import { freshness, isOutdated, isUnreachable, setPageError } from './freshness.js';
 import { t } from './i18n.js';
 import { closeDialogs } from './parts/dialog.js';
 import { failure } from './parts/notice.js';
@@ -21,7 +22,7 @@ export function go(path, query) {
 
 /** Writes down what a page shows now, without showing it again. */
 export function note(path, query) {
-  history.replaceState(null, '', link(path, query));
+  history.replaceState(history.state, '', link(path, query));
 }
 
 function here() {
@@ -29,17 +30,45 @@ function here() {
   return { segments: path.split('/').filter(Boolean).map(decodeURIComponent), query: new URLSearchParams(query) };
 }
 
-let routes;
+let pages;
 let main;
 let leaving = new AbortController();
 
+/** @typedef {{top: number, href?: string, kept: object}} Visit The scroll position, focused link and page's state. */
+
+const VISITS_MAX = 50;
+/** @type {Map<number, Visit>} */
+const visits = new Map();
+/** @type {Visit | undefined} */
+let shownVisit;
+
+/** Saves the user's place on the page that is shown, and returns the visit of the current history entry. */
+function switchVisit() {
+  if (shownVisit) Object.assign(shownVisit, { top: scrollY, href: main.querySelector('a:focus')?.hash });
+  shownVisit = undefined;
+  if (!history.state?.visit) history.replaceState({ visit: Math.random() }, '');
+  const key = history.state.visit;
+  if (!visits.has(key)) visits.set(key, { top: 0, kept: {} });
+  if (visits.size > VISITS_MAX) visits.delete(visits.keys().next().value);
+  return visits.get(key);
+}
+
+/** While the server is unreachable, the previous page must not stand in for the one that is loading. */
+function showWaiting() {
+  if (isUnreachable && main.hasAttribute('aria-busy')) fill(main, make('section', make('h1', t('fresh.waiting'))));
+}
+
 /**
  * Shows the page of the address from now on. A page is a function that answers with its element when it has its data, so
- * the one before stays until then and nothing jumps. Its signal ends with it.
+ * the one before stays until then and nothing jumps. Its signal ends with it. Whatever it puts into `kept` is there
+ * again after Back.
  */
 export function start(table, element) {
-  [routes, main] = [table, element];
+  [pages, main] = [table, element];
   addEventListener('hashchange', show);
+  addEventListener('retry', show);
+  freshness.addEventListener('outdated', showWaiting);
+  history.scrollRestoration = 'manual';
   return show();
 }
 
@@ -49,36 +78,52 @@ export async function show() {
   leaving = new AbortController();
   const { signal } = leaving;
   closeDialogs();
+  const visit = switchVisit();
+  dispatchEvent(new Event('leaving'));
+  setPageError('');
   const { segments, query } = here();
-  const page = routes[segments[0] ?? ''];
+  const page = pages[segments[0] ?? ''];
   main.setAttribute('aria-busy', 'true');
+  showWaiting();
+  const failing = new AbortController();
+  const context = { query, signal: AbortSignal.any([signal, failing.signal]), kept: visit.kept };
   let content;
   try {
-    content = page ? await page({ id: segments[1], name: segments[2], query, signal }) : lost();
+    content = page ? await page({ id: segments[1], name: segments[2], ...context }) : lost();
   } catch (error) {
     if (signal.aborted) return;
+    // Stops the refreshes of the parts that had loaded.
+    failing.abort();
+    freshness.addEventListener('outdated', () => isOutdated || show(), { signal });
     content = make(
       'section',
       make('h1', t('error.page')),
       failure(error),
-      make('button.button', { onclick: show }, t('again')),
+      make(
+        'div.actions.start',
+        make('button.button', { onclick: show }, t('again')),
+        segments.length > 1 && make('a.button', { href: link(segments[0]) }, t('error.to_list')),
+      ),
     );
   }
   if (signal.aborted) return;
   fill(main, content);
   main.removeAttribute('aria-busy');
-  arrive(segments[0] ?? '');
+  arrive(segments[0] ?? '', visit);
 }
 
 function lost() {
   return make('section', make('h1', t('error.no_page')), make('p', make('a', { href: '#/' }, t('nav.overview'))));
 }
 
-function arrive(section) {
+function arrive(section, visit) {
   const heading = main.querySelector('h1');
   document.title = `${heading.textContent} · Rookery`;
   heading.tabIndex = -1;
-  heading.focus({ preventScroll: true });
-  scrollTo(0, 0);
+  const followed = visit.href && [...main.querySelectorAll('a')].find(({ hash }) => hash === visit.href);
+  // The user may be typing the next search while this page loads.
+  if (!document.activeElement.closest('[role=search]')) (followed || heading).focus({ preventScroll: true });
+  scrollTo(0, visit.top);
+  shownVisit = visit;
   dispatchEvent(new CustomEvent('arrived', { detail: section }));
 }

@@ -25,7 +25,7 @@ PLAN = json.load(sys.stdin)
 HOSTILE = '<img src=x onerror="window.ran=1">'
 
 PAGES = ["", *"devices registries brokers messages sessions groups outputs refused usage cluster access".split()]
-PAGES += ["topics", "certificates", "identities", "audit", "trace", "rollouts"]
+PAGES += ["topics", "certificates", "identities", "audit", "trace", "rollouts", "routes", "search?q=pump"]
 
 
 def call(verb, path, body=None, token=None):
@@ -146,7 +146,12 @@ def by_keyboard():
         browser.arrived()
         assert focused().tag_name == "h1"
         focused().send_keys("/")
+        focused().send_keys("keyboard-p", Keys.ENTER)
+        browser.says("keyboard-pump")
+        tab_to("Devices")
+        focused().send_keys(Keys.ENTER)
         browser.heading("Devices")
+        focused().send_keys("/")
         search = "Name, ID or label=value"
         browser.wait(lambda: focused().accessible_name == search, "focus in the search")
         focused().send_keys("keyboard-p")

@@ -451,7 +451,7 @@ def certificate_rules_and_warnings():
         classes = []
         browser.named("button", "Unblock", lambda button: classes.append(button.get_attribute("class")))
         assert classes[-1] == "button", classes
-        browser.says("run rookery registry unblock with its name")
+        browser.says("use Unblock on the registry")
 
 
 def folders_and_usernames():

@@ -31,6 +31,17 @@ fn run_of(file: &str, case: &str, node: &Node) {
     script::run_python(root, &root.join("tests/console").join(file), &[case], &plan);
 }
 
+/// Runs a case that starts its own node.
+fn run_standalone(file: &str, case: &str) {
+    let root = repository();
+    script::run_python(
+        root,
+        &root.join("tests/console").join(file),
+        &[case],
+        &json!({ "program": binary() }),
+    );
+}
+
 #[test]
 fn from_signing_in_to_the_first_message() {
     run("first_message", &Node::start(binary()));
@@ -54,6 +65,26 @@ fn everything_by_keyboard() {
 #[test]
 fn every_page_in_both_languages() {
     run("every_page", node());
+}
+
+#[test]
+fn every_page_with_3000_devices_and_a_frozen_node() {
+    run_standalone("tour.py", "large_fleet");
+}
+
+#[test]
+fn axe_finds_nothing_in_either_theme() {
+    run_standalone("tour.py", "accessibility");
+}
+
+#[test]
+fn an_open_page_stays_current_or_says_why_not() {
+    run_standalone("open_tabs.py", "stays_current");
+}
+
+#[test]
+fn links_search_and_new_tabs_lead_somewhere() {
+    run_standalone("open_tabs.py", "no_dead_ends");
 }
 
 #[test]

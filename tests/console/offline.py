@@ -363,7 +363,9 @@ def check(node):
             printed = " ".join(node.why(device).split())
             assert timeless(sentence) in timeless(printed), (sentence, printed)
             # The page showed the backticks around commands instead of formatting the commands as code.
-            assert advice in printed.replace("`", ""), (advice, printed)
+            # The console names its own page in place of a command that it covers.
+            expected = printed.replace("with `rookery device enable`", "on the device\u2019s page").replace("`", "")
+            assert advice in expected, (advice, printed)
         # A disabled registry refuses the live view, too.
         [refused] = [f"messages:follow?spaceId={it.registry}&" for it in devices if it.name == "disabled"]
         assert not (found := [it for it in browser.complaints() if refused not in it]), found

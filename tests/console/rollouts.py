@@ -101,6 +101,11 @@ def from_search_to_done():
         for pump in pumps:
             connections.enter_context(firmware(pump, received))
         browser.says("paused: too many failures")
+        # The warning led to the registry, and advised a CLI command.
+        browser.press("Overview")
+        browser.says("Inspect the failures on the Rollouts page")
+        browser.press("rollout v2: 1 of 1 devices failed")
+        browser.heading("v2")
         waves_are(browser, "Wave 1 · 1 device Failed: 1", "Wave 2 · 1 device Pending: 1", f"{last} Pending: 2")
         [failed] = call("GET", f"{path}/v2/devices")["devices"]
         has_row(browser, f"{failed['deviceName']} Failed Reported a failure 1")

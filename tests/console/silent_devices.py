@@ -42,7 +42,8 @@ while (fleet := call("GET", "/rookery/v1/fleet"))["silentDevices"] != METERS:
 
 with console() as (browser, _):
     browser.open()
-    browser.says("10 of 11 devices are silent")
+    assert "silent=true" in browser.named("a", "10 of 11 devices are silent").get_attribute("href")
+    browser.says("List them on the Devices page")
     browser.press("Show 10 silent devices")
     browser.heading("Devices")
     shows(browser, METERS)

@@ -48,6 +48,7 @@ TOOLS = {
             "qemu-user": "qemu-aarch64",
         }
     ),
+    "axe": Tool(NODE, npm="console"),
     "balancers": Tool(
         {"haproxy": "haproxy", "nginx": "nginx", "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so"}
     ),

@@ -9,16 +9,19 @@ import { ending } from '../parts/certificate_facts.js';
 import { secret } from '../parts/credentials.js';
 import { ask, openDialog } from '../parts/dialog.js';
 import { choice, field, form } from '../parts/form.js';
+import { live } from '../parts/poll.js';
 import { table } from '../parts/table.js';
 
+const EVERY_S = 15;
 const DAY_S = 86400;
 const LIFETIMES_DAYS = [1, 7, 30, 90, 365];
 const ROLES = ['VIEWER', 'READER', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
 
 export async function access({ signal }) {
   const place = make('div');
-  const read = async () => fill(place, tokenTable(await getAll('/rookery/v1/tokens', 'tokens', {}, signal), read));
-  await read();
+  const load = () => getAll('/rookery/v1/tokens', 'tokens', {}, signal);
+  const changed = () => read();
+  const read = await live(EVERY_S, signal, load, (tokens) => fill(place, tokenTable(tokens, changed)));
   return make(
     'section',
     make(
@@ -90,7 +93,8 @@ function tokenTable(tokens, changed) {
       {
         title: t('action'),
         kind: 'act',
-        cell: (each) => make('button.button.small', { onclick: () => revoke(each) }, t('token.revoke')),
+        cell: (each) =>
+          make('button.button.small', { onclick: () => revoke(each), 'data-key': each.id }, t('token.revoke')),
       },
     ],
     tokens,

@@ -2,12 +2,13 @@
 
 import { get } from '../api.js';
 import { fill, make } from '../dom.js';
-import { when } from '../format.js';
+import { when, zone } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, pageOf } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
 import { field, form } from '../parts/form.js';
 import { silent } from '../parts/log.js';
-import { deviceNames } from '../parts/names.js';
+import { nameText } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus } from '../parts/poll.js';
@@ -38,13 +39,14 @@ const FILTERS = ['subjectId', 'resourceId', 'eventType', 'since', 'until', 'fail
 const LOOK = /MessageService\.(ReadStored|Follow)$/;
 const START = { token: '', skip: 0 };
 
-/** @param {{query: URLSearchParams, signal: AbortSignal}} page */
-export async function audit({ query, signal }) {
+/** @param {{query: URLSearchParams, signal: AbortSignal, kept: {trail?: Place[]}}} page */
+export async function audit({ query, signal, kept }) {
   let wanted = Object.fromEntries(FILTERS.map((key) => [key, query.get(key) ?? '']));
   const [list, foot] = [make('div.stack.audit'), make('div')];
   let reading = new AbortController();
   /** @param {Place[]} trail */
   const show = async (trail) => {
+    kept.trail = trail;
     reading.abort();
     reading = new AbortController();
     const both = AbortSignal.any([signal, reading.signal]);
@@ -52,9 +54,9 @@ export async function audit({ query, signal }) {
     /** @param {IteratorResult<Found, Found>} step */
     const draw = ({ value: { calls, next, silentNodes }, done }) => {
       const content = calls.length ? table(t('nav.audit'), columns(), calls) : done && empty(t('audit.none'), '');
-      fill(list, silentNodes.length > 0 && make('ul', silent(silentNodes)), content);
+      const age = ageNote(() => turn([START]));
+      fill(list, age, silentNodes.length > 0 && make('ul', silent(silentNodes)), content);
       keepingFocus(() => fill(foot, done ? pager(trail, next, turn) : make('p.hint', t('audit.reading'))));
-      if (done) nameDevices(list, both);
       return done;
     };
     // The page is there with the first answer; a call with thousands of records is counted meanwhile.
@@ -82,13 +84,13 @@ export async function audit({ query, signal }) {
     filter('subjectId', t('audit.subject'), { placeholder: t('audit.name_or_id') }),
     filter('resourceId', t('audit.resource'), { placeholder: t('audit.name_or_id') }),
     filter('eventType', t('action'), { placeholder: 'delete device' }),
-    filter('since', t('audit.since'), { type: 'datetime-local' }),
-    filter('until', t('audit.until'), { type: 'datetime-local' }),
+    filter('since', t('audit.since'), { type: 'datetime-local', hint: t('time.zone', { zone: zone() }) }),
+    filter('until', t('audit.until'), { type: 'datetime-local', hint: t('time.zone', { zone: zone() }) }),
     make('label.check', failed, t('audit.failed')),
     make('label.check', looks, t('audit.looks')),
   );
   filters.classList.add('filters');
-  await show([START]);
+  await show(kept.trail ?? [START]);
   return make(
     'section',
     make('h1', t('nav.audit')),
@@ -170,22 +172,10 @@ const eventTypeOf = (words) => words.trim().toLowerCase().replace(SERVICES, '$2s
 function resource({ eventType, resourceId, resourceName }) {
   const words = deed(eventType).replace(/ (command|twin)$/, ' device');
   const kind = Object.keys(KINDS).find((each) => words.includes(each));
-  const isBare = kind === 'device' && !resourceName;
-  const id = make('code', { title: resourceId, 'data-device': isBare && resourceId }, resourceName || resourceId);
+  const id = make('code', { title: resourceId }, resourceName || nameText(resourceId));
+  const owned = resourceId.includes('/') && words.match(/ (rollout|output)$/)?.[1];
+  if (owned) return make('a', { href: link(`${owned}s/${resourceId}`) }, id);
   return kind && resourceId ? make('a', { href: pageOf(kind, resourceId) }, id) : id;
-}
-
-/**
- * @param {HTMLElement} list
- * @param {AbortSignal} signal
- */
-async function nameDevices(list, signal) {
-  const bare = [...list.querySelectorAll('code')].filter(({ dataset }) => dataset.device);
-  const names = await deviceNames(
-    bare.map(({ title }) => title),
-    signal,
-  );
-  for (const node of bare) node.textContent = names.get(node.title) ?? node.title;
 }
 
 /** @param {Call} call */

@@ -9,12 +9,13 @@ import { ending, SOON_S } from '../parts/certificate_facts.js';
 import { segments } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
-import { keepingFocus } from '../parts/poll.js';
+import { keepingFocus, poll } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
 import { note } from '../router.js';
 
 /** @typedef {import('../parts/certificate_facts.js').Summary} Summary */
 
+const EVERY_S = 30;
 const PAGE_SIZE = 100;
 const WITHIN_S = new Map([
   ['all', undefined],
@@ -42,31 +43,37 @@ const COLUMNS = [
   { title: t('last_used'), cell: ({ lastUsedTime }) => when(lastUsedTime) },
 ];
 
-/** @param {{query: URLSearchParams, signal: AbortSignal}} page */
-export async function certificates({ query, signal }) {
+/** @param {{query: URLSearchParams, signal: AbortSignal, kept: {trail?: string[]}}} page */
+export async function certificates({ query, signal, kept }) {
   let view = WITHIN_S.has(query.get('view')) ? query.get('view') : 'all';
   const [list, count] = [make('div'), make('p.soft', { role: 'status' })];
   let reads = 0;
   /** @param {string[]} trail */
   const read = async (trail) => {
     const mine = ++reads;
+    kept.trail = trail;
     const asked = { endsWithinS: WITHIN_S.get(view), pageSize: PAGE_SIZE, pageToken: trail.at(-1) };
     const { certificates: found, nextPageToken, total } = await get('/rookery/v1/certificates', asked, signal);
     if (mine !== reads) return;
-    count.textContent = t('certificates.count', { n: total });
+    const counted = t('certificates.count', { n: total });
+    if (count.textContent !== counted) count.textContent = counted;
     const rows = found.length ? table(t('nav.certificates'), COLUMNS, found) : empty(t('certificates.none'), '');
     keepingFocus(() => fill(list, rows, pager(trail, nextPageToken, turn)));
-    scrollTo(0, 0);
   };
   /** @type {(trail: string[]) => Promise<unknown>} */
-  const turn = (trail) => read(trail).catch((error) => signal.aborted || fill(list, failure(error)));
+  const turn = (trail) =>
+    read(trail).then(
+      () => scrollTo(0, 0),
+      (error) => signal.aborted || fill(list, failure(error)),
+    );
   /** @param {string} chosen */
   const onchange = (chosen) => {
     view = chosen;
     note('certificates', { view });
     turn(['']);
   };
-  await read(['']);
+  await read(kept.trail ?? ['']);
+  poll(EVERY_S, signal, () => read(kept.trail));
   const options = [...WITHIN_S.keys()].map((key) => [key, t(`certificates.view.${key}`)]);
   return make(
     'section',

@@ -4,6 +4,7 @@ import { change, get, staleSince } from '../api.js';
 import { mayAdminister } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, day, duration, number, rate, when } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { byName, isServing, spare, stateText, troubles } from '../health.js';
 import { knows, t } from '../i18n.js';
 import { consequenceList } from '../parts/consequences.js';
@@ -55,10 +56,11 @@ export async function cluster({ signal }) {
   return make('section', make('h1', t('nav.cluster')), summary, nodes, queues.place, events(signal));
 }
 
-/** What a node uses, in words; nothing if it does not say. */
+/** What a node uses, in words, or why it does not say. */
 async function resourcesOf({ name, state }, signal) {
   if (state === 'unreachable' || staleSince) return [];
-  const details = await get(`/rookery/v1/nodes/${encodeURIComponent(name)}`, {}, signal).catch(() => ({}));
+  const details = await get(`/rookery/v1/nodes/${encodeURIComponent(name)}`, {}, signal).catch((error) => error);
+  if (details instanceof Error) return [[t('nav.usage'), details.message]];
   const { cpuCoresUsed, cpuCores, memoryBytes, diskFreeBytes: free, diskSizeBytes: size } = details;
   const percent = (part) => Math.round(100 * part);
   const busy = cpuCoresUsed / cpuCores;
@@ -83,6 +85,7 @@ const resource = ([name, text, percent]) => [
 ];
 
 function sentence(status) {
+  if (isOutdated) return make('p.lead', t('fresh.unknown'));
   const serving = status.nodes.filter(isServing).length;
   if (status.nodes.length === 1 && serving) return make('p.lead', t('cluster.single'));
   const mayLose = spare(status);
@@ -107,7 +110,7 @@ function card(node, { leader, nodes }) {
       name,
       name === leader && nodes.length > 1 && make('span.label', t('cluster.leader')),
     ),
-    make('p.soft.sentence-case', stateText(state), node.reason && `: ${node.reason}`),
+    make('p.soft.sentence-case', isOutdated ? t('unknown') : stateText(state), node.reason && `: ${node.reason}`),
     facts(
       [
         [t('cluster.connections'), answers && number(node.connections)],

@@ -2,17 +2,21 @@
 
 import { get, staleSince } from '../api.js';
 import { mayEndSessions, mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
-import { fill, make, withCode } from '../dom.js';
+import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { language, t } from '../i18n.js';
 import { nameOf, pageOf, pathOf } from '../kinds.js';
+import { advice } from '../parts/advice.js';
 import { commandsCard } from '../parts/commands.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
+import { devicesById } from '../parts/device_lookup.js';
 import { ask } from '../parts/dialog.js';
 import { edit, remove } from '../parts/entity_actions.js';
 import { feed } from '../parts/feed.js';
 import { segments } from '../parts/form.js';
+import { gatewayCard } from '../parts/gateway_links.js';
 import { lastValues } from '../parts/last_values.js';
 import { connectionLog, silent } from '../parts/log.js';
 import { failure, say, section } from '../parts/notice.js';
@@ -35,33 +39,56 @@ const STATUS_EVERY_S = 5;
 const FILTERS_MAX = 32;
 
 export async function devicePage({ id, signal }) {
+  const read = () => get(pathOf('device', id), { deviceView: 'FULL' }, signal);
   const [stored, granted] = await Promise.all([
-    get(pathOf('device', id), { deviceView: 'FULL' }, signal),
+    read(),
     // The section with the permissions reports a failure.
     get(pathOfRights(id), {}, signal).catch(() => ({ deviceType: 'device' })),
   ]);
-  const device = { ...stored, type: granted.deviceType };
+  let device = { ...stored, type: granted.deviceType };
   const { registryId } = device;
-  const registry = await get(pathOf('registry', registryId), {}, signal).catch(() => ({ id: registryId }));
+  const registry = await get(pathOf('registry', registryId), {}, signal);
   setPageFolder(registry.folderId, signal);
   const contentCards = mayReadMessages() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
   const turn = accessSwitch(device);
   const unlogged = make('ul.log', { 'aria-label': t('device.evidence') });
+  const [title, details, gateways] = [new Text(), make('div'), gatewayCard(signal)];
+  const noCredentials = make('li.strong', t('credentials.none'));
+  const send = make('button.button.primary', { onclick: () => sendOfCard.click() }, t('command.send'));
+  let isChild = false;
+  const onStatus = ({ reason, isDisabled, missingRule: rule }) => {
+    turn.set(isDisabled);
+    isChild = reason === 'VIA_GATEWAY';
+    // A child receives no commands, and needs no credentials.
+    send.hidden = isChild;
+    noCredentials.className = isChild ? 'soft' : 'strong';
+    noCredentials.textContent = t(isChild ? 'gateway.no_credentials' : 'credentials.none');
+    // The button that fixes a problem is the primary one.
+    send.classList.toggle('primary', !isDisabled && !rule);
+    turn.button.classList.toggle('primary', isDisabled && !rule);
+    gateways.update(device, isChild);
+  };
   const [status, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
-    section(statusOf(device, turn, unlogged, signal)),
-    section(credentials('device', device, signal)),
+    section(statusOf(device, onStatus, unlogged, signal)),
+    section(credentials('device', device, signal, noCredentials)),
     section(connectionLog(id, signal, unlogged)),
     section(rights(device, signal)),
     section(sessionsOf(device, signal)),
     section(waitingFor(id, signal)),
     ...contentCards.map((card) => section(card(device, signal))),
   ]);
-  const send = contents.at(-1)?.querySelector('button[name=send]');
+  await live(STATUS_EVERY_S, signal, read, (latest) => {
+    device = { ...latest, type: device.type };
+    if (title.data !== nameOf(device)) title.data = nameOf(device);
+    fill(details, about(device, registry));
+    gateways.update(device, isChild);
+  });
+  const sendOfCard = contents.at(-1)?.querySelector('button[name=send]');
   const actions =
     mayReadMessages() &&
     make(
       'div.actions',
-      send && make('button.button.primary', { onclick: () => send.click() }, t('command.send')),
+      sendOfCard && send,
       mayEdit() && make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('a.button', { href: link('trace', { entity: device.id }) }, t('nav.trace')),
       mayEdit() && make('button.button', { onclick: () => edit('device', device) }, t('edit')),
@@ -70,12 +97,12 @@ export async function devicePage({ id, signal }) {
     );
   return make(
     'section',
-    make('div.head', make('h1', nameOf(device), typeLabel(device.type)), actions),
+    make('div.head', make('h1', title, typeLabel(device.type)), actions),
     status,
     make(
       'div.columns.main',
       make('div', contents, waiting, mayReadMessages() && messages(device, signal), log, allowed),
-      make('div', about(device, registry), access, sessions),
+      make('div', gateways.node, details, access, sessions),
     ),
   );
 }
@@ -95,17 +122,20 @@ function accessSwitch(device) {
   return { button, set };
 }
 
-async function statusOf(device, turn, unlogged, signal) {
+async function statusOf(device, onStatus, unlogged, signal) {
   const place = make('section.status.card', { 'aria-live': 'polite', 'aria-atomic': 'false' });
   const read = async () => {
     const status = await get(`/rookery/v1/devices/${encodeURIComponent(device.id)}/status`, { language }, signal);
     if (status.reason !== 'REGISTRY_DISABLED') return { ...status, isDisabled: status.reason === 'DEVICE_DISABLED' };
     // That reason hides the device's own.
-    const { devices } = await get('/rookery/v1/devices', { registryId: device.registryId, search: device.id }, signal);
-    return { ...status, isDisabled: devices.some(({ id, disabled }) => id === device.id && disabled) };
+    return { ...status, isDisabled: Boolean((await devicesById([device.id], signal)).get(device.id)?.disabled) };
   };
   await live(STATUS_EVERY_S, signal, read, (status) => {
-    turn.set(status.isDisabled);
+    onStatus(status);
+    if (isOutdated) {
+      fill(place, make('p.presence.neutral', make('span.dot.off'), t('unknown')), make('h2', t('fresh.unknown')));
+      return;
+    }
     const isOnline = status.reason === 'ONLINE';
     const isUnknown = status.reason === 'NO_MAJORITY';
     const isViaGateway = status.reason === 'VIA_GATEWAY';
@@ -118,8 +148,8 @@ async function statusOf(device, turn, unlogged, signal) {
         status.isDisabled && make('span.label.bad', t('device.disabled')),
         silentLabel(status),
       ),
-      make('h2.sentence', status.sentence),
-      status.advice && make('p.advice', withCode(status.advice)),
+      diagnosis(status.sentence),
+      status.advice && make('p.advice', advice(status.advice, status)),
       status.missingRule && missingRule(status),
       deviceRollouts(status),
       status.silentNodes.length > 0 && make('ul.log', silent(status.silentNodes)),
@@ -134,6 +164,15 @@ async function statusOf(device, turn, unlogged, signal) {
     );
   });
   return place;
+}
+
+/**
+ * Emphasizes the first sentence, which has the state and its cause.
+ * @param {string} text
+ */
+function diagnosis(text) {
+  const [first, ...details] = text.split(/(?<=\.) (?=\p{Lu})/u);
+  return make('h2.sentence', first, details.length > 0 && [' ', make('span', details.join(' '))]);
 }
 
 function missingRule({ registryId, missingRule: rule }) {
@@ -238,7 +277,7 @@ async function sessionsOf(device, signal) {
   const place = make('div');
   const read = async () => ({ ...(await get('/rookery/v1/sessions', { entityId: device.id }, signal)), staleSince });
   await live(STATUS_EVERY_S, signal, read, ({ sessions }) =>
-    fill(place, staleSince ? make('p.soft', t('unknown')) : sessionRows(sessions, mayEndSessions())),
+    fill(place, staleSince || isOutdated ? make('p.soft', t('unknown')) : sessionRows(sessions, mayEndSessions())),
   );
   return make('section.card', make('h2', t('nav.sessions')), place);
 }

@@ -4,11 +4,14 @@ import { events, get } from '../api.js';
 import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { howLong, number } from '../format.js';
+import { freshness, isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders, nameOf, pageOf, spaces } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
 import { copyButton } from '../parts/copy.js';
 import { allMatching, exportDevices } from '../parts/device_export.js';
 import { importDevices } from '../parts/device_import.js';
+import { devicesById, queryIfSmall } from '../parts/device_lookup.js';
 import { choice, field, form, segments } from '../parts/form.js';
 import { newDevice } from '../parts/new_device.js';
 import { failure, say } from '../parts/notice.js';
@@ -19,11 +22,13 @@ import { newRollout } from '../parts/rollout_form.js';
 import { DeviceSelection } from '../parts/selection.js';
 import { silentLabel } from '../parts/silent_label.js';
 import { empty, table } from '../parts/table.js';
-import { note } from '../router.js';
+import { link, note } from '../router.js';
 
 const PAGE_SIZE = 100;
 const TYPING_MS = 150;
 const REFRESH_S = 15;
+// The API truncates counted values to this length.
+const COUNTED_CHARACTERS_MAX = 256;
 const ORDERS = { NATURAL: 'name', PRESENCE: 'status', REGISTRY: 'registry' };
 
 // Tokens of the pages that were seen, by what was asked for: the API leads forward only.
@@ -49,8 +54,9 @@ export async function devices({ query, signal }) {
   const [registries] = await Promise.all([spaces('registry', signal), view.read()]);
   const editable = registries.filter(({ id }) => mayEdit(id));
   const preselected = () => (mayEdit(wanted.registryId) ? wanted.registryId : '');
-  poll(REFRESH_S, signal, () => view.read());
-  events.addEventListener('stale', () => view.read().catch((error) => fill(list, failure(error))), { signal });
+  poll(REFRESH_S, signal, () => view.update());
+  freshness.addEventListener('outdated', () => view.redraw(), { signal });
+  events.addEventListener('stale', () => view.update(), { signal });
   let typing;
   const search = make('input', {
     type: 'search',
@@ -110,6 +116,7 @@ export async function devices({ query, signal }) {
       count,
     ),
     expressions(view),
+    view.age,
     view.trouble,
     view.counts,
     view.selection?.node,
@@ -151,7 +158,7 @@ function expressions(view) {
     { open: Boolean(where || countBy) },
     make('summary', t('devices.by_expression')),
     form(
-      { action: t('audit.find'), inline: true, act },
+      { action: t('audit.find'), inline: true, isPrimary: false, act },
       field({ label: t('devices.where'), name: 'where', value: where, placeholder: example }),
       field({ label: t('devices.count_by'), name: 'countBy', value: countBy, placeholder: 'device.labels.site' }),
     ),
@@ -159,8 +166,30 @@ function expressions(view) {
   );
 }
 
-function countsCard({ counts, others }, countBy) {
-  const rows = counts.map(({ value, devices: n }) => [make('code.cut', { title: value }, value || '""'), n]);
+/**
+ * The condition that selects the devices of one bar. The API returns each value as text, whatever its type.
+ * @param {string} countBy
+ * @param {string} value
+ */
+function barCondition(countBy, value) {
+  const [subject, text] = [/^[\w.]+$/.test(countBy) ? countBy : `(${countBy})`, JSON.stringify(value)];
+  if ([...value].length >= COUNTED_CHARACTERS_MAX) return `${subject}.startsWith(${text})`;
+  try {
+    // Longer integers, such as a SIM's ICCID, can only be text.
+    const isOtherType = typeof JSON.parse(value) !== 'string' && !/^-?\d{19,}$/.test(value);
+    if (isOtherType) return `${subject} in [${text}, ${value}]`;
+  } catch {
+    // The value is ordinary text.
+  }
+  return `${subject} == ${text}`;
+}
+
+function countsCard({ counts, others }, { countBy, where, search, presence, silent, registryId }) {
+  const rows = counts.map(({ value, devices: n }) => {
+    const condition = (where && `(${where}) && `) + barCondition(countBy, value);
+    const href = link('devices', { search, presence, silent, registryId, where: condition });
+    return [make('code.cut', { title: value }, value || '""'), n, href];
+  });
   if (others > 0) rows.push([make('span.soft', t('devices.other_values')), others]);
   const max = Math.max(...rows.map(([, n]) => n));
   return make(
@@ -169,9 +198,10 @@ function countsCard({ counts, others }, countBy) {
     make(
       'ul.tally',
       { tabindex: '0', 'aria-label': t('devices.count_by') },
-      rows.map(([value, n]) =>
-        make('li', value, make('progress', { max, value: n, 'aria-hidden': 'true' }), number(n)),
-      ),
+      rows.map(([value, n, href]) => {
+        const bar = make('progress', { max, value: n, 'aria-hidden': 'true' });
+        return make('li', make(href ? 'a' : 'div', { href }, value, bar, number(n)));
+      }),
       !rows.length && make('li.soft', t('devices.none_found')),
     ),
   );
@@ -180,7 +210,13 @@ function countsCard({ counts, others }, countBy) {
 class List {
   trouble = make('div');
   counts = make('div');
-  refresh = () => this.read().catch((error) => fill(this.place, failure(error)));
+  age = make('div');
+  refresh = () =>
+    this.read().catch((error) => {
+      this.shown = this.drawn = undefined;
+      fill(this.age);
+      fill(this.place, failure(error), make('p', make('button.link', { onclick: this.refresh }, t('again'))));
+    });
 
   constructor(wanted, place, count, signal) {
     Object.assign(this, { wanted, place, count, signal, reading: new AbortController() });
@@ -208,6 +244,8 @@ class List {
   }
 
   change(part) {
+    // A pause in typing can end after the user has left the page.
+    if (this.signal.aborted) return undefined;
     const before = JSON.stringify(this.conditions());
     Object.assign(this.wanted, part, { page: part.page ?? 1, after: part.after ?? '' });
     // Nobody should delete what a search has hidden.
@@ -236,9 +274,10 @@ class List {
       if (signal.aborted || this.signal.aborted) return;
       if (!(asked.where || countBy) || ![400, 403, 504].includes(error.status)) throw error;
       // The page stays, so that the expression can be mended.
+      this.shown = undefined;
       if (this.drawn === error.message) return;
       [this.drawn, this.counted] = [error.message];
-      for (const node of [this.place, this.count, this.counts]) node.replaceChildren();
+      for (const node of [this.place, this.count, this.counts, this.age]) node.replaceChildren();
       this.selection?.offer([], 0);
       fill(this.trouble, failure(error));
       return;
@@ -248,7 +287,10 @@ class List {
     const tokens = seen.get(key) ?? [''];
     [tokens[page - 1], tokens[page]] = [after, answer.nextPageToken];
     seen.set(key, tokens);
-    keepingFocus(() => this.draw(answer, tokens));
+    const isPlain = !asked.search && !asked.where && !countBy && !after;
+    this.shown = { answer, tokens, query: isPlain && !answer.nextPageToken ? asked : undefined };
+    this.showAge();
+    this.redraw();
     // Here and not at the button: a refresh may have taken the place of the button's request.
     if (!this.isTurning) return;
     this.isTurning = false;
@@ -256,13 +298,40 @@ class List {
     scrollTo(0, 0);
   }
 
+  /** Refreshes without a scan: a small fleet's plain list as a whole, and any other list row by row. */
+  async update() {
+    const { shown } = this;
+    if (!shown) return;
+    const whole = shown.query && (await queryIfSmall(shown.query, this.signal));
+    const ids = shown.answer.devices.map(({ id }) => id);
+    const found = !whole && (await devicesById(ids, this.signal));
+    if (shown !== this.shown) return;
+    if (whole) {
+      shown.answer = whole;
+      this.showAge();
+    } else {
+      const remaining = ids.filter((id) => found.has(id)).map((id) => found.get(id));
+      shown.answer = { ...shown.answer, devices: remaining, total: shown.answer.total - ids.length + remaining.length };
+      shown.query = undefined;
+    }
+    this.redraw();
+  }
+
+  showAge() {
+    keepingFocus(() => fill(this.age, ageNote(this.refresh, 'devices.listed')));
+  }
+
+  redraw() {
+    if (this.shown) keepingFocus(() => this.draw(this.shown.answer, this.shown.tokens));
+  }
+
   drawCounts(answer, counted) {
     const { errors: n, error } = counted?.errors ? counted : answer;
-    const drawn = JSON.stringify([n, error, counted, this.wanted.countBy]);
+    const drawn = JSON.stringify([n, error, counted, this.wanted.countBy, this.conditions()]);
     if (drawn === this.counted) return;
     this.counted = drawn;
     fill(this.trouble, n > 0 && make('p.warning', t('devices.errors', { n, error })));
-    fill(this.counts, counted && countsCard(counted, this.wanted.countBy));
+    fill(this.counts, counted && countsCard(counted, this.wanted));
   }
 
   /** What makes a column one that the list can be sorted by. */
@@ -279,7 +348,7 @@ class List {
     const { page, order, descending } = this.wanted;
     const text = t('devices.count', { n: total });
     if (this.count.textContent !== text) this.count.textContent = text;
-    const drawn = JSON.stringify([found, page, total, nextPageToken, order, descending]);
+    const drawn = JSON.stringify([found, page, total, nextPageToken, order, descending, isOutdated]);
     if (drawn === this.drawn) return;
     this.drawn = drawn;
     this.selection?.offer(found, total);
@@ -336,8 +405,12 @@ const deviceTable = (found, view) =>
         ...view.sortable('PRESENCE'),
         kind: 'plain.whole',
         cell: ({ online, since, presenceUnknown, silent, lastReportTime, viaGateway }) => [
-          t(presenceUnknown ? 'unknown' : online ? 'online' : viaGateway ? 'via_gateway' : since ? 'offline' : 'never'),
-          (viaGateway || since) && make('span.soft', ' · ', howLong(viaGateway ? lastReportTime : since)),
+          presenceUnknown || isOutdated
+            ? t('unknown')
+            : [
+                t(online ? 'online' : viaGateway ? 'via_gateway' : since ? 'offline' : 'never'),
+                (viaGateway || since) && make('span.soft', ' · ', howLong(viaGateway ? lastReportTime : since)),
+              ],
           silent && make('div', silentLabel({ silent, lastReportTime })),
         ],
       },

@@ -4,7 +4,7 @@ import { ApiError, change, get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
-import { nameOf, spaces } from '../kinds.js';
+import { nameOf, pageOf, spaces } from '../kinds.js';
 import { ask, openDialog } from '../parts/dialog.js';
 import { field, form, mistake } from '../parts/form.js';
 import { authenticatorForm, issuerForm } from '../parts/identity_form.js';
@@ -89,16 +89,20 @@ function card(kind, source, all) {
  */
 function summary(kind, source, all) {
   /** @param {string} id */
-  const spaceName = (id) => nameOf([...all.registry, ...all.broker].find((each) => each.id === id) ?? { id });
+  const spaceLink = (id) => {
+    const [registry, broker] = [all.registry, all.broker].map((spaces) => spaces.find((each) => each.id === id));
+    const space = registry ?? broker;
+    return space ? make('a', { href: pageOf(registry ? 'registry' : 'broker', id) }, nameOf(space)) : id;
+  };
   if (kind === 'authenticator') {
     return [
-      [t('registry'), spaceName(source.registry)],
+      [t('registry'), spaceLink(source.registry)],
       [t('identity.prefix'), source.usernamePrefix || t('identity.all_usernames')],
     ];
   }
   const { keyIds, fetchedAt } = source.status;
   /** @param {Settings} binding */
-  const line = ({ audience, registry, broker }) => make('div', `${audience || '—'} → ${spaceName(registry || broker)}`);
+  const line = ({ audience, registry, broker }) => make('div', `${audience || '—'} → `, spaceLink(registry || broker));
   const keys = keyIds.length > 0 ? String(keyIds.length) : [make('span.dot.bad'), t('identity.no_keys')];
   return [
     ['MQTT', source.mqtt.length > 0 ? source.mqtt.map(line) : ''],

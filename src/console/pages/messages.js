@@ -3,6 +3,7 @@
 import { get } from '../api.js';
 import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
+import { setPageError } from '../freshness.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf, spaces } from '../kinds.js';
 import { findEntity } from '../parts/entity_lookup.js';
@@ -13,13 +14,7 @@ import { publish } from '../parts/publish.js';
 import { empty } from '../parts/table.js';
 import { note } from '../router.js';
 
-const NAMES_MAX = 1000;
-
-/** The names of the devices of a registry, so that nobody has to know their ids; of a large one those of a part. */
-async function namesOf(registryId, signal) {
-  const { devices } = await get('/rookery/v1/devices', { registryId, pageSize: NAMES_MAX }, signal);
-  return new Map(devices.filter(({ name }) => name).map(({ id, name }) => [id, name]));
-}
+const ALIASES_MAX = 1000;
 
 /**
  * Everything that a registry can read. `#` selects the custom topics, but also repeats messages under their aliases.
@@ -29,8 +24,12 @@ async function namesOf(registryId, signal) {
 async function allTopics(registryId, signal) {
   const [{ rules }, { aliases = [] }] = await Promise.all([
     get(`/rookery/v1/registries/${encodeURIComponent(registryId)}/rules`, {}, signal),
-    get(pathOf('registry', registryId, ':listDeviceTopicAliases'), { pageSize: NAMES_MAX }, signal),
-  ]).catch(() => [{}, {}]);
+    get(pathOf('registry', registryId, ':listDeviceTopicAliases'), { pageSize: ALIASES_MAX }, signal),
+  ]).catch((error) => {
+    // The messages can still be shown, some of them twice.
+    if (!signal.aborted) setPageError(error.message);
+    return [{}, {}];
+  });
   return {
     filter: '$devices/#',
     moreFilters: [`$registries/${registryId}/#`, ...(rules?.length === 0 ? [] : ['#'])],
@@ -56,10 +55,8 @@ export async function messages({ query, signal }) {
     const both = AbortSignal.any([signal, watching.signal]);
     note('messages', { space, filter, publisher, client });
     list.replaceChildren();
-    // Without names there are still messages.
-    const names = isRegistry(space) ? await namesOf(space, both).catch(() => undefined) : undefined;
     const topics = filter || !isRegistry(space) ? { filter: filter || '#' } : await allTopics(space, both);
-    if (!both.aborted) fill(list, feed({ spaceId: space, ...topics, publisherId, clientId: client, signal: both, names }));
+    if (!both.aborted) fill(list, feed({ spaceId: space, ...topics, publisherId, clientId: client, signal: both }));
   };
   const topic = make('input', {
     type: 'text',

@@ -4,12 +4,15 @@ import { get, staleSince } from '../api.js';
 import { mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { clock, number, rate, when } from '../format.js';
+import { freshness, isOutdated } from '../freshness.js';
 import { byName, flow, isServing, troubles } from '../health.js';
 import { language, pieces, t } from '../i18n.js';
-import { pageOf } from '../kinds.js';
+import { loadSpaceFolders, pageOf } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
 import { SOON_S } from '../parts/certificate_facts.js';
 import { sparkline } from '../parts/chart.js';
 import { consequenceList } from '../parts/consequences.js';
+import { queryIfSmall } from '../parts/device_lookup.js';
 import { firstSteps } from '../parts/first_steps.js';
 import { historyCharts } from '../parts/history.js';
 import { section } from '../parts/notice.js';
@@ -31,19 +34,14 @@ export async function overview({ signal }) {
   const { devices, brokers, registries, applications } = await counts(signal);
   const isUnused = !devices.total && !brokers.total && !registries?.online && !applications?.online;
   if (isUnused && mayEdit() && !staleSince) return firstSteps(signal, show);
+  await loadSpaceFolders(signal);
   const [heading, lead] = [make('h1'), make('p.lead')];
   const [figures, attention] = [make('div.figures'), make('div')];
   const watching = watchOutputTroubles(signal);
   const warnings = make('div');
   const watchingWarnings = watchWarnings(warnings, signal);
   let before;
-  // Without a global role, only a search can count the silent devices. A search is too expensive to repeat.
-  let silentInFolders = 0;
-  if (!maySeeCluster() && !staleSince) {
-    get('/rookery/v1/devices', { where: 'silent', pageSize: 1 }, signal)
-      .then(({ total }) => (silentInFolders = total))
-      .catch(() => {});
-  }
+  let draw;
   const look = async () => {
     const [now, outputTroubles, warningCount] = await Promise.all([state(signal), watching, watchingWarnings]);
     if (before?.status && now.status) {
@@ -51,18 +49,19 @@ export async function overview({ signal }) {
     }
     before = now;
     const found = [...(now.status ? troubles(now.status) : []), ...outputTroubles()];
-    keepingFocus(() => {
+    draw = () => {
       say(heading, summary(now, found.length + warningCount()));
       const connections = now.status?.nodes.reduce((sum, node) => sum + node.connections, 0);
-      say(lead, now.fleet.staleSince ? t('overview.unknown') : presence(now.fleet.devices, connections));
-      const fleet = { silentDevices: silentInFolders, ...now.fleet };
+      const { fleet } = now;
+      say(lead, fleet.staleSince || isOutdated ? t('overview.unknown') : presence(fleet.devices, connections));
       fill(
         figures,
         (fleet.devices.total > 0 || !now.status) && devicesFigure(fleet),
         now.status && [connectionsFigure(connections), messagesFigure(), nodesFigure(now.status)],
       );
       fill(attention, list(t('overview.attention'), found.map(trouble)));
-    });
+    };
+    keepingFocus(draw);
   };
   const [lost, refused, ends] = await Promise.all([
     section(recentlyLost(signal)),
@@ -70,21 +69,21 @@ export async function overview({ signal }) {
     section(endingSoon(signal)),
     look(),
   ]);
-  // The second look gives the first rate, and should not be long in coming.
+  // The second look gives the first rate, and should not be long in coming. The poll reports a lasting failure.
   pause(1, signal)
     .then(() => signal.aborted || look())
     .catch(() => {});
   poll(FIGURES_EVERY_S, signal, look);
+  freshness.addEventListener('outdated', () => keepingFocus(draw), { signal });
   const charts = historyCharts({}, signal);
-  return make('section', heading, lead, figures, attention, warnings, charts, make('div.columns', ends, lost, refused));
+  return make('section', heading, lead, attention, warnings, figures, charts, make('div.columns', ends, lost, refused));
 }
 
 /** How many there are and how many are online; with a role in some folders only, of the devices there. */
 async function counts(signal) {
   if (maySeeCluster()) return get('/rookery/v1/fleet', {}, signal);
-  const count = (which) => get('/rookery/v1/devices', { presence: which, type: 'device', pageSize: 1 }, signal);
-  const [all, online] = await Promise.all([count(''), count('ONLINE')]);
-  return { devices: { total: all.total, online: online.total }, brokers: { total: 0 }, staleSince };
+  const { total, online, silent } = await get('/rookery/v1/deviceCounts', {}, signal);
+  return { devices: { total, online }, silentDevices: silent, brokers: { total: 0 }, staleSince };
 }
 
 async function state(signal) {
@@ -94,6 +93,7 @@ async function state(signal) {
 }
 
 function summary({ fleet, status }, found) {
+  if (isOutdated) return t('fresh.unknown');
   if (fleet.staleSince) return t('overview.stopped');
   if (found) return t('overview.troubles', { n: found });
   if (fleet.devices.total && !fleet.devices.online) return t('overview.nobody');
@@ -123,7 +123,7 @@ function devicesFigure({ devices: { online, total, lastOnline }, silentDevices, 
   const offline = link('devices', { presence: 'OFFLINE' });
   return figure(
     t('overview.devices'),
-    number(online),
+    isOutdated ? '–' : number(online),
     t('overview.of', { total: number(total) }),
     make('progress', { max: Math.max(total, 1), value: online, 'aria-label': t('overview.devices') }),
     total > online && make('a', { href: offline }, t('overview.show_offline', { n: total - online })),
@@ -158,7 +158,7 @@ function nodesFigure({ nodes }) {
   );
   return figure(
     t('overview.nodes'),
-    number(nodes.filter(isServing).length),
+    isOutdated ? '–' : number(nodes.filter(isServing).length),
     t('overview.of', { total: number(nodes.length) }),
     make('ul.dots', dots),
     make('a', { href: '#/cluster' }, t('nav.cluster')),
@@ -172,22 +172,38 @@ const list = (title, rows, more) =>
 const trouble = ({ text, isBad, consequences, href = '#/cluster' }) =>
   make(
     'li',
-    make('div', make(`span.dot.${isBad ? 'bad' : 'warn'}`), make('a', { href }, text), consequenceList(consequences)),
+    make(
+      'div',
+      make(`span.dot.${isBad ? 'bad' : 'warn'}`),
+      make('a.link', { href }, text),
+      consequenceList(consequences),
+    ),
   );
 
 /** Devices that were online today and are not now, the last one first. */
 async function recentlyLost(signal) {
   const place = make('div');
   const query = { presence: 'OFFLINE', type: 'device', order: 'LATEST', pageSize: SHOWN };
-  const read = () => get('/rookery/v1/devices', query, signal);
-  await live(LISTS_EVERY_S, signal, read, ({ devices, total }) => {
+  const draw = ({ devices, total }, age) => {
     const lost = devices.filter(({ since }) => since && Date.now() - new Date(since) < RECENT_MS);
     const rows = lost.map(({ id, name, since }) => {
       return make('li', make('a', { href: pageOf('device', id) }, name || id), make('span.soft', when(since)));
     });
     const all = make('a', { href: link('devices', { presence: 'OFFLINE' }) }, t('overview.all_offline', { n: total }));
-    fill(place, list(t('overview.recent'), rows, total > rows.length && make('p', all)));
-  });
+    if (age && !rows.length) rows.push(make('li.soft', t('overview.none_lost')));
+    keepingFocus(() => fill(place, list(t('overview.recent'), rows, [total > lost.length && make('p', all), age])));
+  };
+  // In a large fleet this list takes a scan, which only the user repeats.
+  const scan = async () => draw(await get('/rookery/v1/devices', query, signal), ageNote(scan));
+  const small = new AbortController();
+  const read = async () => {
+    const found = await queryIfSmall(query, signal);
+    if (found) return draw(found);
+    await scan();
+    return small.abort();
+  };
+  await read();
+  poll(LISTS_EVERY_S, AbortSignal.any([signal, small.signal]), read);
   return place;
 }
 
@@ -212,9 +228,12 @@ async function lastRefused(signal) {
   const place = make('div');
   const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
   await live(LISTS_EVERY_S, signal, read, ({ clients }) => {
-    const rows = clients.map(({ problem, at, commonName, clientId, login, address }) => {
-      const who = [...new Set([commonName, clientId, login, address])].filter(Boolean).join(' · ');
-      const about = make('div', make('span.strong.cut', { title: who }, who), make('p.soft.sentence-case', problem));
+    const rows = clients.map(({ problem, at, entityName, commonName, clientId, login, address }) => {
+      const names = new Set([entityName, commonName, clientId, !entityName && login, address]);
+      const who = [...names].filter(Boolean).join(' · ');
+      const href = link('refused', { filter: entityName || commonName || login || address });
+      const title = make('a.strong.cut', { href, title: who }, who);
+      const about = make('div', title, make('p.soft.sentence-case', problem));
       return make('li', about, make('span.soft', when(at)));
     });
     const all = make('p', make('a', { href: '#/refused' }, t('overview.all_refused')));

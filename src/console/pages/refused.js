@@ -5,32 +5,39 @@ import { mayEdit } from '../caller.js';
 import { fill, make, withCode } from '../dom.js';
 import { when } from '../format.js';
 import { language, t } from '../i18n.js';
-import { KINDS, loadSpaceFolders, pageOfAny } from '../kinds.js';
+import { KINDS, loadSpaceFolders, pageOf } from '../kinds.js';
+import { advice } from '../parts/advice.js';
 import { unblock } from '../parts/authorities.js';
 import { ask } from '../parts/dialog.js';
 import { newDevice } from '../parts/new_device.js';
 import { say } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
 import { empty } from '../parts/table.js';
+import { note } from '../router.js';
 
 const EVERY_S = 10;
-const SHOWN = 200;
+export const REFUSED_SHOWN = 200;
 
 /** The fields of a client that the filter searches. */
-const SEARCHED = 'code problem login clientId address fingerprint commonName deviceName entityId node'.split(' ');
+const SEARCHED =
+  'code problem login clientId address fingerprint commonName deviceName entityId entityName node'.split(' ');
 
-export async function refused({ signal }) {
+export async function refused({ query, signal }) {
   const place = make('div.stack');
   let latest = { clients: [], silentNodes: [] };
   const label = t('refused.filter');
   const filter = make('input', {
     type: 'search',
+    value: query.get('filter') ?? '',
     placeholder: label,
     'aria-label': label,
     'aria-keyshortcuts': '/',
     autocomplete: 'off',
     spellcheck: 'false',
-    oninput: () => draw(),
+    oninput: () => {
+      note('refused', { filter: filter.value });
+      draw();
+    },
   });
   const draw = () => {
     const { clients, silentNodes } = latest;
@@ -41,10 +48,10 @@ export async function refused({ signal }) {
       silentNodes.length > 0 &&
         make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
       found.length ? make('ul.refusals', found.map(client)) : empty(nothing[0], nothing[1]),
-      clients.length >= SHOWN && make('p.hint', t('refused.newest', { n: SHOWN })),
+      clients.length >= REFUSED_SHOWN && make('p.hint', t('refused.newest', { n: REFUSED_SHOWN })),
     );
   };
-  const read = () => get('/rookery/v1/refusedClients', { limit: SHOWN, language }, signal);
+  const read = () => get('/rookery/v1/refusedClients', { limit: REFUSED_SHOWN, language }, signal);
   await loadSpaceFolders(signal);
   await live(EVERY_S, signal, read, (answer) => {
     latest = answer;
@@ -59,15 +66,19 @@ export async function refused({ signal }) {
  * @param {Record<string, string>} each
  * @param {string} filter
  */
-function matches(each, filter) {
+export function matches(each, filter) {
   const text = SEARCHED.map((key) => each[key] ?? '').join(' ');
   const words = filter.toLowerCase().split(/\s+/);
   return words.every((word) => text.toLowerCase().includes(word));
 }
 
+/** @param {{entityType: string, entityId: string}} client */
+const entityPage = ({ entityType, entityId }) => pageOf(entityType, entityId);
+
 function client(each) {
   const { at, attempts, login, clientId, address, fingerprint, problem, remedy, node, code, details, commonName } =
     each;
+  const deviceId = each.entityType === 'device' ? each.entityId : undefined;
   const about = [
     code && [t('refused.code'), code],
     commonName && [t('refused.common_name'), commonName],
@@ -84,8 +95,9 @@ function client(each) {
     'li.card',
     make(
       'div',
+      each.entityType && make('p.strong', make('a', { href: entityPage(each) }, each.entityName || each.entityId)),
       make('p.strong.sentence-case', withCode(problem)),
-      remedy && make('p', withCode(remedy)),
+      remedy && make('p', advice(remedy, { deviceId, registryId: each.registryId })),
       make('p.soft', t('refused.attempts', { n: attempts }), ' · ', when(at)),
       make(
         'dl.inline',
@@ -117,29 +129,24 @@ const REMEDIES = {
   }),
 };
 
-/** An operator has revoked these clients, which may be stolen, so the page does not suggest admitting them. */
+/** An operator has revoked these clients, which may be stolen, so admitting them is marked as dangerous. */
 const REVOKED = ['refused-blocked', 'refused-credential-removed'];
 
 /** What helps most: a known login needs another password, anybody else has to become a device. */
-function action({ entityId, certificate, fingerprint, login, clientId, code, commonName, deviceName, registryId }) {
+function action(each) {
+  const { entityId, certificate, fingerprint, login, clientId, code, commonName, deviceName, registryId } = each;
   const isRevoked = REVOKED.includes(code);
-  const button = isRevoked ? 'button.button' : 'button.button.primary';
   const byAuthority = registryId && deviceName && REMEDIES[code]?.(registryId, deviceName);
   if (byAuthority) {
     if (!mayEdit(registryId)) return null;
     const onclick = () => ask({ ...byAuthority, danger: isRevoked });
-    return make(button, { onclick, 'data-key': fingerprint }, byAuthority.action);
+    return make('button.button', { onclick, 'data-key': fingerprint }, byAuthority.action);
   }
-  if (entityId) {
-    const open = async () => {
-      location.href = await pageOfAny(entityId);
-    };
-    return make('button.button', { onclick: open, 'data-key': entityId }, t('refused.open'));
-  }
+  if (entityId) return each.entityType && make('a.button', { href: entityPage(each) }, t('refused.open'));
   // A device with a new local password would not help a client of an issuer or authenticator.
   if (/^refused-(token|issuer|authenticator|identity)-/.test(code)) return null;
   if (!certificate && !login) return null;
   const name = [login, clientId, commonName].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
   const adopt = () => newDevice({ certificate, name, username: name === login ? login : '' });
-  return make(button, { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
+  return make('button.button', { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
 }

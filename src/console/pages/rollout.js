@@ -86,11 +86,12 @@ const COLUMNS = [
  * @param {string} registryId
  * @param {string} name
  * @param {AbortSignal} signal
+ * @param {{trail?: string[], status?: string}} kept
  */
-function devicesCard(registryId, name, signal) {
+function devicesCard(registryId, name, signal, kept) {
   const [list, trouble] = [make('div.stack'), make('div')];
   const draw = redrawer(list);
-  let [trail, reads] = [[''], 0];
+  let [trail, reads] = [kept.trail ?? [''], 0];
   const read = async () => {
     const [mine, status] = [++reads, filter.value];
     const query = { status, pageSize: PAGE_SIZE, pageToken: trail.at(-1) };
@@ -108,12 +109,13 @@ function devicesCard(registryId, name, signal) {
   /** @param {string[]} wanted */
   const turn = (wanted) => {
     trail = wanted;
+    Object.assign(kept, { trail, status: filter.value });
     read().catch((error) => fill(trouble, failure(error)));
   };
   const options = [...STATUSES.map((status) => [status, term('status', status)]), ['', t('all')]];
   /** @type {HTMLSelectElement} */
-  const filter = choice(options, 'failed', { 'aria-label': t('status'), onchange: () => turn(['']) });
-  const head = make('div.head', make('h2', t('nav.devices')), make('div.bar', filter));
+  const filter = choice(options, kept.status ?? 'failed', { 'aria-label': t('status'), onchange: () => turn(['']) });
+  const head = make('header.head', make('h2', t('nav.devices')), make('div.bar', filter));
   return { read, node: make('section.card', head, trouble, list) };
 }
 
@@ -222,17 +224,26 @@ function recoveryCard({ name, spec, counts, archived }, registry, patch) {
   );
 }
 
+/**
+ * Pending devices, and those of an archived rollout, have no record to search for.
+ * @type {(rollout: Rollout) => (status: string) => string | false}
+ */
+const devicesWithStatus = (rollout) => (status) =>
+  !rollout.archived &&
+  STATUSES.includes(status) &&
+  link('devices', { registryId: rollout.registryId, where: `rollout(${JSON.stringify(rollout.name)}) == "${status}"` });
+
 /** @param {Rollout} rollout */
 const summary = (rollout) => [
-  make('div.bar', stateLabel(rollout), countList(rollout.counts)),
+  make('div.bar', stateLabel(rollout), countList(rollout.counts, devicesWithStatus(rollout))),
   knows(`rollout.advice.${rollout.reason}`) &&
     make(needsAttention(rollout) ? 'p.failure' : 'p.warning', t(`rollout.advice.${rollout.reason}`)),
   obstacles(rollout.finishedTime ? { ...rollout, waitingFor: [] } : rollout),
   rollout.archived && make('p.soft', t('rollout.archived')),
 ];
 
-/** @param {{id: string, name: string, signal: AbortSignal}} page */
-export async function rolloutPage({ id, name, signal }) {
+/** @param {{id: string, name: string, signal: AbortSignal, kept: object}} page */
+export async function rolloutPage({ id, name, signal, kept }) {
   const path = rolloutPath(id, name);
   const registry = await get(pathOf('registry', id), {}, signal);
   setPageFolder(registry.folderId, signal);
@@ -241,7 +252,7 @@ export async function rolloutPage({ id, name, signal }) {
   const [waves, settings, recovery] = [make('section.card'), make('div'), make('div')];
   const drawRecovery = redrawer(recovery);
   const [drawActions, drawStatus, drawWaves, drawSettings] = [actions, status, waves, settings].map(redrawer);
-  const devices = devicesCard(id, name, signal);
+  const devices = devicesCard(id, name, signal, kept);
   let reads = 0;
   const read = async () => {
     const mine = ++reads;
@@ -253,7 +264,8 @@ export async function rolloutPage({ id, name, signal }) {
     if (mine !== reads) return;
     const { state, reason, counts, finishedTime } = rollout;
     drawActions([state, reason, rollout.failuresExceeded], () => mayEdit() && buttons(rollout, control, trouble));
-    drawStatus([state, reason, counts, rollout.waitingFor, rollout.errors], () => summary(rollout));
+    const { waitingFor, errors, overriddenBy, archived } = rollout;
+    drawStatus([state, reason, counts, waitingFor, errors, overriddenBy, archived], () => summary(rollout));
     drawWaves([state, rollout.wave, rollout.waves, counts], () => [
       make('h2', t('rollout.key.waves')),
       waveList(rollout, finishedTime ? undefined : rollout.wave),

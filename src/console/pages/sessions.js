@@ -6,11 +6,12 @@ import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders, pageOf } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
 import { choice, segments } from '../parts/form.js';
 import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
-import { live } from '../parts/poll.js';
+import { keepingFocus, live } from '../parts/poll.js';
 import { findKept, keptTable } from '../parts/queues.js';
 import { endButton, subscriptionsButton } from '../parts/session_rows.js';
 import { empty, table } from '../parts/table.js';
@@ -22,11 +23,12 @@ const SHOWN = 100;
 const TYPING_MS = 150;
 const VIEWS = ['connected', 'traffic', 'offline', 'queues'];
 
-export async function sessions({ query, signal }) {
+export async function sessions({ query, signal, kept: visit }) {
   const place = make('div.stack');
   let prefix = query.get('client') ?? '';
   let view = VIEWS.find((known) => known === query.get('view')) ?? VIEWS[0];
-  let trail = [''];
+  let trail = visit.trail ?? [''];
+  const address = query.get('address') ?? '';
   const order = choice(
     MEASURES.map((measure) => [measure.order, `${t('traffic.order')}: ${measure.title}`]),
     (MEASURES.find((measure) => measure.order === query.get('order')) ?? MEASURES[0]).order,
@@ -41,20 +43,30 @@ export async function sessions({ query, signal }) {
     const isLive = view === VIEWS[0];
     fill(lead, t(isLive ? 'sessions.lead' : `sessions.${view}.lead`));
     order.hidden = view !== 'traffic';
+    // A search can visit every session, so only the user repeats it.
+    const present = async (read, content) => {
+      if (!prefix && !address) return live(EVERY_S, both, read, (answer) => fill(place, content(answer)));
+      const [answer, age] = [await read(), ageNote(() => again(trail))];
+      return keepingFocus(() => fill(place, age, content(answer)));
+    };
     if (view === 'traffic') {
       const request = { order: order.value, clientIdPrefix: prefix, pageSize: SHOWN };
       const busiest = () => get('/rookery/v1/sessions', request, both);
-      return live(EVERY_S, both, busiest, (answer) => fill(place, trafficRows(answer, request)));
+      return present(busiest, (answer) => trafficRows(answer, request));
     }
     const pageToken = trail.at(-1);
-    const read = () => (isLive ? found(prefix, pageToken, both) : findKept(view, { prefix, pageToken }, both));
-    const draw = (answer) => (isLive ? rows(answer, prefix, watch) : kept(view, answer, prefix, watch));
+    const read = () =>
+      isLive ? found(prefix, address, pageToken, both) : findKept(view, { prefix, pageToken }, both);
+    const draw = (answer) => (isLive ? rows(answer, prefix || address, watch) : kept(view, answer, prefix, watch));
     const turn = (wanted) => again(wanted).then(() => scrollTo(0, 0));
-    await live(EVERY_S, both, read, (answer) => fill(place, draw(answer), pager(trail, answer.next, turn)));
+    await present(read, (answer) => [draw(answer), pager(trail, answer.next, turn)]);
   };
   const again = (wanted = ['']) => {
-    trail = wanted;
-    note('sessions', { client: prefix, view: view === VIEWS[0] ? '' : view, order: view === 'traffic' && order.value });
+    // A pause in typing can end after the user has left the page.
+    if (signal.aborted) return undefined;
+    trail = visit.trail = wanted;
+    const sorting = view === 'traffic' && order.value;
+    note('sessions', { client: prefix, address, view: view === VIEWS[0] ? '' : view, order: sorting });
     return watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
   };
   const views = segments({
@@ -85,7 +97,9 @@ export async function sessions({ query, signal }) {
       }, TYPING_MS);
     },
   });
-  return make('section', make('h1', t('nav.sessions')), lead, make('div.bar', search, views, order), place);
+  const all = make('a', { href: link('sessions') }, t('sessions.all'));
+  const bar = make('div.bar', search, address ? [make('span', t('search.from', { address })), all] : [views, order]);
+  return make('section', make('h1', t('nav.sessions')), lead, bar, place);
 }
 
 const kept = (view, answer, prefix, refresh) => [
@@ -93,12 +107,12 @@ const kept = (view, answer, prefix, refresh) => [
   keptTable(view, answer, prefix !== '', refresh),
 ];
 
-async function found(prefix, pageToken, signal) {
+async function found(prefix, address, pageToken, signal) {
   const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([
-    maySeeCluster() && !pageToken
+    maySeeCluster() && !pageToken && !address
       ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal)
       : { backlogs: [], silentNodes: [] },
-    get('/rookery/v1/sessions', { clientIdPrefix: prefix, pageSize: SHOWN, pageToken }, signal),
+    get('/rookery/v1/sessions', { clientIdPrefix: prefix, address, pageSize: SHOWN, pageToken }, signal),
   ]);
   const behind = backlogs.filter(({ session }) => session.clientId.startsWith(prefix));
   const known = new Set(behind.map(({ session }) => session.id));

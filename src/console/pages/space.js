@@ -1,9 +1,10 @@
 // One registry or broker: the back end's login, topic rules, log, and the switch that turns it off.
 
-import { change, get, staleSince } from '../api.js';
+import { change, get } from '../api.js';
 import { mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
 import { authoritiesCard, expiredCertificatesCard } from '../parts/authorities.js';
@@ -15,7 +16,7 @@ import { historyCharts } from '../parts/history.js';
 import { connectionLog } from '../parts/log.js';
 import { failure, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
-import { live } from '../parts/poll.js';
+import { keepingFocus, live, poll } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
@@ -24,71 +25,100 @@ import { facts } from '../parts/table.js';
 import { topicSettingsCard } from '../parts/topic_settings.js';
 import { link, show } from '../router.js';
 
-const COUNTS_EVERY_S = 10;
+const EVERY_S = 10;
 
 export async function spacePage(kind, { id, signal }) {
-  const entity = await get(pathOf(kind, id), {}, signal);
-  setPageFolder(entity.folderId, signal);
+  const [heading, actions, disabled, details] = [make('h1'), make('div.actions'), make('div'), make('div')];
+  let entity;
+  const read = () => get(pathOf(kind, id), {}, signal);
+  await live(EVERY_S, signal, read, (latest) => {
+    entity = latest;
+    setPageFolder(entity.folderId, signal);
+    fill(heading, nameOf(entity));
+    fill(actions, mayEdit() && buttons(kind, entity));
+    fill(disabled, entity.status === 'DISABLED' && make('p.failure', t('registry.disabled_text')));
+    fill(details, about(kind, entity));
+  });
   const isRegistry = kind === 'registry';
-  const sections = await Promise.all([
+  const ofRegistry = [silentAfterCard, mailboxSettings, refusedPublish, topicSettingsCard, expiredCertificatesCard];
+  const cards = (path, builders) => section(settingCards(path, builders, id, signal));
+  const settingsPath = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
+  const [access, log, special, persistent, settings, counts, authorities] = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
-    section(isRegistry ? rules(id, signal) : retained(id, signal)),
-    section(refusedPublish(id, signal)),
-    section(sessionSettings(kind, id, signal)),
+    isRegistry ? section(rules(id, signal)) : cards(retainedPath(id), [retained]),
+    cards(settingsPath, [() => sessionSettings(kind, id, signal)]),
+    cards(settingsPath, isRegistry ? ofRegistry : [refusedPublish]),
     isRegistry && section(deviceCounts(id, signal)),
     isRegistry && section(authoritiesCard(id, signal)),
-    isRegistry && section(mailboxSettings(id, signal)),
-    isRegistry && section(expiredCertificatesCard(id, signal)),
-    isRegistry && section(topicSettingsCard(id, signal)),
-    isRegistry && section(silentAfterCard(id, signal)),
   ]);
-  const [access, log, special, refusals, persistent, counts, authorities, mailbox, expired, topics, silence] =
-    sections;
-  const isDisabled = entity.status === 'DISABLED';
   return make(
     'section',
-    make(
-      'div.head',
-      make('h1', nameOf(entity)),
-      mayEdit() &&
-        make(
-          'div.actions',
-          make('button.button', { onclick: () => publish(kind, entity) }, t('publish')),
-          make('button.button', { onclick: () => edit(kind, entity) }, t('edit')),
-          isRegistry &&
-            make(
-              'button.button',
-              { onclick: () => (isDisabled ? enable(entity) : disable(entity)) },
-              t(isDisabled ? 'enable' : 'disable'),
-            ),
-          make('button.button', { onclick: () => remove(kind, entity) }, t('delete')),
-        ),
-    ),
-    isDisabled && make('p.failure', t('registry.disabled_text')),
+    make('div.head', heading, actions),
+    disabled,
     counts,
     historyCharts({ spaceId: id, hasDevices: isRegistry }, signal),
     make(
       'div.columns.main',
       make('div', special, authorities, persistent, log),
-      make('div', about(kind, entity), access, silence, mailbox, refusals, topics, expired),
+      make('div', details, access, settings),
     ),
   );
+}
+
+/**
+ * @param {'registry' | 'broker'} kind
+ * @param {{id: string, status: string}} entity
+ */
+function buttons(kind, entity) {
+  const [turn, text] = entity.status === 'DISABLED' ? [enable, t('enable')] : [disable, t('disable')];
+  return [
+    make('button.button', { onclick: () => publish(kind, entity) }, t('publish')),
+    make('button.button', { onclick: () => edit(kind, entity) }, t('edit')),
+    kind === 'registry' && make('button.button', { onclick: () => turn(entity) }, text),
+    make('button.button', { onclick: () => remove(kind, entity) }, t('delete')),
+  ];
+}
+
+/**
+ * Cards that are built again whenever the settings at `path` change.
+ * @param {string} path
+ * @param {((id: string, signal: AbortSignal) => Promise<HTMLElement>)[]} builders
+ * @param {string} id
+ * @param {AbortSignal} signal
+ */
+async function settingCards(path, builders, id, signal) {
+  const place = make('div.stack');
+  let shown;
+  const update = async () => {
+    const settings = JSON.stringify(await get(path, {}, signal));
+    if (settings === shown) return;
+    const cards = await Promise.all(builders.map((build) => build(id, signal)));
+    shown = settings;
+    keepingFocus(() => fill(place, cards));
+  };
+  await update();
+  poll(EVERY_S, signal, update);
+  return place;
 }
 
 /** How many devices a registry has, and how many are online; each number leads to them. */
 async function deviceCounts(registryId, signal) {
   const place = make('div.links.counts');
-  const count = async (presence) =>
-    (await get('/rookery/v1/devices', { registryId, presence, pageSize: 1 }, signal)).total;
-  const read = async () => [...(await Promise.all(['', 'ONLINE'].map(count))), staleSince];
-  await live(COUNTS_EVERY_S, signal, read, ([total, online]) => {
-    const to = (presence, ...content) => make('a', { href: link('devices', { registryId, presence }) }, content);
+  const read = () => get('/rookery/v1/deviceCounts', { registryId }, signal);
+  await live(EVERY_S, signal, read, ({ total, online, silent, applications }) => {
+    const to = (query, ...content) => make('a', { href: link('devices', { registryId, ...query }) }, content);
+    const where = applications > 0 && 'device.type == "device"';
     fill(
       place,
-      to('', t('devices.count', { n: total })),
-      !staleSince && to('ONLINE', make('span.dot.good'), t('registry.online', { n: online })),
-      !staleSince && to('OFFLINE', make('span.dot.off'), t('registry.offline', { n: Math.max(total - online, 0) })),
+      to({ where }, t('devices.count', { n: total })),
+      Number.isInteger(online) &&
+        !isOutdated && [
+          to({ where, presence: 'ONLINE' }, make('span.dot.good'), t('registry.online', { n: online })),
+          to({ where, presence: 'OFFLINE' }, make('span.dot.off'), t('registry.offline', { n: total - online })),
+        ],
+      silent > 0 && to({ silent: 'true' }, make('span.dot.warn'), t('overview.show_silent', { n: silent })),
+      applications > 0 && to({ where: 'device.type != "device"' }, t('registry.applications', { n: applications })),
     );
   });
   return place;
@@ -102,6 +132,7 @@ function about(kind, entity) {
       make('a', { href: link('rollouts', { registryId: entity.id }) }, t('nav.rollouts')),
     mayReadMessages() && make('a', { href: link('messages', { space: entity.id }) }, t('space.messages')),
     mayReadMessages() && make('a', { href: link('topics', { space: entity.id }) }, t('nav.topics')),
+    make('a', { href: link('routes', { space: entity.id }) }, t('nav.routes')),
     make('a', { href: link('outputs', { space: entity.id }) }, t('outputs.of_space')),
   ];
   return make(
@@ -118,9 +149,12 @@ function about(kind, entity) {
   );
 }
 
+/** @param {string} id */
+const retainedPath = (id) => `/rookery/v1/brokers/${encodeURIComponent(id)}/retained`;
+
 /** Whether a broker keeps the last message of a topic for later subscribers. */
 async function retained(id, signal) {
-  const path = `/rookery/v1/brokers/${encodeURIComponent(id)}/retained`;
+  const path = retainedPath(id);
   const { enabled } = await get(path, {}, signal);
   const trouble = make('div');
   const box = make('input', { type: 'checkbox', checked: enabled, disabled: !mayEdit() });

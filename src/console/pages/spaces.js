@@ -2,21 +2,26 @@
 
 import { get, getAll, staleSince } from '../api.js';
 import { maySeeCluster, mayEdit } from '../caller.js';
-import { make } from '../dom.js';
+import { make, fill } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf, pageOf, spaces, usualFolder } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
+import { idText } from '../parts/copy.js';
 import { secret } from '../parts/credentials.js';
 import { openDialog } from '../parts/dialog.js';
 import { field, form } from '../parts/form.js';
-import { idText } from '../parts/copy.js';
 import { labels } from '../parts/pairs.js';
 import { newPassword } from '../parts/password.js';
+import { keepingFocus, poll } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
 import { makeMonitoringPrivate, privateMonitoringField } from '../parts/topic_settings.js';
 import { createResource, usernameField } from '../parts/username.js';
-import { fill } from '../dom.js';
 import { show } from '../router.js';
+
+const EVERY_S = 15;
+// Each folder takes one request, so a list of more folders is refreshed only on demand.
+const REFRESHED_FOLDERS_MAX = 20;
 
 /** The number of sessions by the id of their registry or broker, and whether these are all. */
 async function sessionCounts(signal) {
@@ -33,14 +38,31 @@ async function sessionCounts(signal) {
 }
 
 export async function spaceList(kind, { signal }) {
-  const [entities, { counts, isWhole }] = await Promise.all([spaces(kind, signal), sessionCounts(signal)]);
+  const [page, place] = [KINDS[kind].page, make('div.stack')];
+  const read = async () => {
+    const [entities, sessions] = await Promise.all([spaces(kind, signal), sessionCounts(signal)]);
+    keepingFocus(() => fill(place, spaceTable(kind, entities, sessions)));
+    return new Set(entities.map((each) => each.folderId)).size;
+  };
+  // Without a global role, counting sessions takes a scan.
+  if ((await read()) <= REFRESHED_FOLDERS_MAX && maySeeCluster()) poll(EVERY_S, signal, read);
+  else place.prepend(ageNote(show));
+  const add = mayEdit() && make('button.button.primary', { onclick: () => create(kind) }, t(`new_${kind}`));
+  return make('section', make('div.head', make('h1', t(`nav.${page}`)), add), make('p.lead', t(`${page}.lead`)), place);
+}
+
+/**
+ * @param {'registry' | 'broker'} kind
+ * @param {object[]} entities
+ * @param {{counts: Map<string, number>, isWhole: boolean}} sessions
+ */
+function spaceTable(kind, entities, { counts, isWhole }) {
   const sessions = ({ id }) => {
     if (isWhole) return number(counts.get(id));
     return counts.has(id) ? `≥ ${number(counts.get(id))}` : '–';
   };
   const page = KINDS[kind].page;
   const folders = new Set(entities.map((each) => each.folderId));
-  const add = mayEdit() && make('button.button.primary', { onclick: () => create(kind) }, t(`new_${kind}`));
   const columns = [
     {
       title: t('name'),
@@ -57,12 +79,8 @@ export async function spaceList(kind, { signal }) {
     { title: t('created'), cell: (each) => when(each.createdAt) },
     { title: 'ID', kind: 'wide', cell: (each) => idText(each.id) },
   ].filter(Boolean);
-  return make(
-    'section',
-    make('div.head', make('h1', t(`nav.${page}`)), add),
-    make('p.lead', t(`${page}.lead`)),
-    entities.length ? table(t(`nav.${page}`), columns, entities) : empty(t(`${page}.none`), t(`${page}.none_text`)),
-  );
+  if (!entities.length) return empty(t(`${page}.none`), t(`${page}.none_text`));
+  return table(t(`nav.${page}`), columns, entities);
 }
 
 function create(kind) {

@@ -4,15 +4,17 @@ import { change, get } from '../api.js';
 import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
-import { t } from '../i18n.js';
+import { pieces, t } from '../i18n.js';
 import { nameOf, spaces } from '../kinds.js';
+import { ageNote } from '../parts/age.js';
 import { ask } from '../parts/dialog.js';
+import { withDeviceId } from '../parts/entity_lookup.js';
 import { choice, field, form, mistake } from '../parts/form.js';
-import { deviceNames } from '../parts/names.js';
+import { deviceNames, mayBeDevice, namedTopic, visibleTopic } from '../parts/names.js';
 import { failure, say } from '../parts/notice.js';
 import { messageDetails, preview } from '../parts/payload.js';
 import { empty } from '../parts/table.js';
-import { note } from '../router.js';
+import { link, note } from '../router.js';
 
 /** @typedef {import('../parts/readings.js').Message} Message */
 
@@ -21,8 +23,8 @@ const [PAGE_SIZE, ROWS, READS_MAX] = [100, 50, 20];
 // Sorts behind every other character.
 const LAST = '\u{10ffff}';
 
-/** @param {{query: URLSearchParams, signal: AbortSignal}} page */
-export async function topics({ query, signal }) {
+/** @param {{query: URLSearchParams, signal: AbortSignal, kept: {open?: Set<string>}}} page */
+export async function topics({ query, signal, kept }) {
   const all = (await Promise.all([spaces('registry', signal), spaces('broker', signal)])).flat();
   const heading = make('h1', t('nav.topics'));
   if (!all.length) return make('section', heading, empty(t('topics.none'), t('messages.no_space_text')));
@@ -34,8 +36,9 @@ export async function topics({ query, signal }) {
     if (/[+#]/.test(root)) throw mistake('below', t('topics.no_wildcards'));
     note('topics', { space, below: root });
     setPageFolder(all.find(({ id }) => id === space).folderId, signal);
-    const tree = new StoredTree(space, signal);
-    fill(place, tree.node);
+    const tree = new StoredTree(space, signal, (kept.open ??= new Set()));
+    const age = ageNote(() => show({ space, below }));
+    fill(place, age, tree.node);
     await tree.begin(await withDeviceId(root, space, signal));
   };
   const below = make('input', {
@@ -63,26 +66,17 @@ export async function topics({ query, signal }) {
   return make('section', heading, make('p.lead', t('topics.lead')), controls, place);
 }
 
-/**
- * A topic in which a device may have been called by its name.
- * @param {string} topic
- * @param {string} registryId
- * @param {AbortSignal} signal
- */
-async function withDeviceId(topic, registryId, signal) {
-  const [first, name, ...rest] = topic.split('/');
-  if (first !== '$devices' || !name) return topic;
-  const where = `device.name == ${JSON.stringify(name)}`;
-  const { devices } = await get('/rookery/v1/devices', { registryId, where }, signal);
-  return [first, devices[0]?.id ?? name, ...rest].join('/');
-}
+/** @type {(key: string, topic: string) => HTMLElement} */
+const withTopic = (key, topic) => make('span', pieces(key, { topic: namedTopic(topic) }));
 
 class StoredTree {
   /**
    * @param {string} spaceId
    * @param {AbortSignal} signal
+   * @param {Set<string>} open the prefixes of the open branches, which outlive a refresh and Back
    */
-  constructor(spaceId, signal) {
+  constructor(spaceId, signal, open) {
+    this.open = open;
     this.spaceId = spaceId;
     this.signal = signal;
     this.root = make('ul.tree', { 'aria-label': t('nav.topics'), tabindex: '-1' });
@@ -107,8 +101,8 @@ class StoredTree {
   async extend(list, prefix, after, branches) {
     /** @type {HTMLElement[]} */
     const rows = [];
-    /** @type {Map<string, HTMLElement>} */
-    const titles = new Map();
+    /** @type {[string, Element][]} */
+    const titles = [];
     let [pageToken, reads] = [after, 0];
     do {
       const query = { spaceId: this.spaceId, filter: prefix && `${prefix}#`, pageSize: PAGE_SIZE, pageToken };
@@ -120,17 +114,17 @@ class StoredTree {
         // `a/#` matches `a`, which the level above shows.
         if (isOwn && list !== this.root) continue;
         const [level, ...deeper] = isOwn ? [message.topic] : message.topic.slice(prefix.length).split('/');
-        if (!deeper.length) rows.push(this.leaf(level, message));
-        else if (!branches.has(level)) {
-          branches.add(level);
-          titles.set(level, make('summary', level || '""'));
-          rows.push(this.branch(titles.get(level), `${prefix}${level}/`));
+        if (!deeper.length || !branches.has(level)) {
+          const title = make(deeper.length ? 'summary' : 'span.strong', visibleTopic(level) || '""');
+          if (mayBeDevice(level, prefix.slice(0, -1))) titles.push([level, title]);
+          if (deeper.length) branches.add(level);
+          rows.push(deeper.length ? this.branch(title, `${prefix}${level}/`) : this.leaf(title, message));
         }
         // The token is the last topic. So the rest of a branch can be passed over, however large it is.
         if (deeper.length && message.topic === nextPageToken) pageToken = `${prefix}${level}/${LAST}`;
       }
     } while (pageToken && rows.length < ROWS && ++reads < READS_MAX);
-    if (prefix === '$devices/') await this.name(rows, titles);
+    if (titles.length) await this.name(rows, titles);
     list.append(...rows);
     if (pageToken) list.append(this.more(() => this.extend(list, prefix, pageToken, branches)));
     return rows;
@@ -139,11 +133,11 @@ class StoredTree {
   /**
    * Topics have the ids of devices, and people know their names.
    * @param {HTMLElement[]} rows
-   * @param {Map<string, HTMLElement>} titles
+   * @param {[string, Element][]} titles
    */
   async name(rows, titles) {
-    const names = await deviceNames([...titles.keys()], this.signal);
-    for (const [id, name] of names) fill(titles.get(id), name, ' ', make('code.soft', id));
+    const names = await deviceNames(titles.map(([id]) => id));
+    for (const [id, title] of titles) if (names.has(id)) fill(title, names.get(id), ' ', make('code.soft', id));
     rows.sort((one, other) => one.textContent.localeCompare(other.textContent, undefined, { numeric: true }));
   }
 
@@ -174,35 +168,38 @@ class StoredTree {
    */
   branch(title, prefix) {
     const list = make('ul');
-    const details = make('details', title, list);
+    const details = make('details', { open: this.open.has(prefix) }, title, list);
+    details.addEventListener('toggle', () => (details.open ? this.open.add(prefix) : this.open.delete(prefix)));
     const row = make('li', details);
     // `a/#` would take `a` too, which is a row of its own.
-    const onclick = () => this.remove(`${prefix}+/#`, t('topics.delete_all_text', { topic: prefix }), row);
+    const onclick = () => this.remove(`${prefix}+/#`, withTopic('topics.delete_all_text', prefix), row);
     const open = async () => {
       const rows = await this.extend(list, prefix, '', new Set());
       if (rows.length === 1) rows[0].querySelector('details')?.setAttribute('open', '');
       else if (mayEdit())
-        details.append(make('button.quiet.hint', { onclick }, t('topics.delete_all', { topic: prefix })));
+        details.append(make('button.quiet.hint', { onclick }, withTopic('topics.delete_all', prefix)));
     };
     details.addEventListener('toggle', () => open().catch((error) => this.fail(list, error)), { once: true });
     return row;
   }
 
   /**
-   * @param {string} level
+   * @param {HTMLElement} title
    * @param {Message} message
    */
-  leaf(level, message) {
+  leaf(title, message) {
     const { topic } = message;
-    const parts = [make('span.strong', level || '""'), make('span.preview', preview(message))];
+    const parts = [title, make('span.preview', preview(message))];
     const button = make('button.leaf', parts, make('span.hint', when(message.at)));
     const row = make('li', button);
-    const onclick = () => this.remove(topic, t('topics.delete_text', { topic }), row);
+    const onclick = () => this.remove(topic, withTopic('topics.delete_text', topic), row);
     button.addEventListener('click', () => {
       this.root.querySelector('[aria-current]')?.removeAttribute('aria-current');
       button.setAttribute('aria-current', 'true');
       const remove = mayEdit() && make('button.button.small', { onclick }, t('delete'));
-      fill(this.detail, make('div.head', make('code.strong', topic), remove), messageDetails(message));
+      const recipients = make('a', { href: link('routes', { space: this.spaceId, topic }) }, t('routes.title'));
+      const head = make('div.head', make('span.strong', namedTopic(topic)), remove);
+      fill(this.detail, head, messageDetails(message), make('p', recipients));
       this.detail.scrollIntoView({ block: 'nearest' });
     });
     return row;
@@ -210,7 +207,7 @@ class StoredTree {
 
   /**
    * @param {string} filter
-   * @param {string} text
+   * @param {HTMLElement} text
    * @param {HTMLElement} row
    */
   remove(filter, text, row) {

@@ -2,16 +2,17 @@
 
 import { follow } from '../api.js';
 import { fill, make } from '../dom.js';
-import { clock, duration } from '../format.js';
+import { clock, duration, zone } from '../format.js';
 import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { findEntity } from '../parts/entity_lookup.js';
 import { choice, field, form, mistake } from '../parts/form.js';
+import { namedTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { preview } from '../parts/payload.js';
 import { table } from '../parts/table.js';
 import { isPressing } from '../press.js';
-import { note } from '../router.js';
+import { link, note } from '../router.js';
 
 /** @typedef {{kind: string, reason: string, sessions: number, outputs: string[], stored: boolean}} Outcome */
 /**
@@ -65,7 +66,7 @@ const COLUMNS = [
     title: t('sessions.client'),
     kind: 'plain',
     cell: ({ entityName, entityId, clientId, ipAddress, node }) => [
-      entityName || entityId,
+      entityId && make('a', { href: link('search', { q: entityId }) }, entityName || entityId),
       make('p.soft', [clientId, ipAddress, node].filter(Boolean).join(' · ')),
     ],
   },
@@ -73,7 +74,7 @@ const COLUMNS = [
     title: t('trace.details'),
     kind: 'plain',
     cell: (event) => [
-      event.type === 'PUBLISH' && make('p', make('code', event.topic), ' ', preview(event)),
+      event.type === 'PUBLISH' && make('p', namedTopic(event.topic), ' ', preview(event)),
       event.details && make('p.soft', event.details),
     ],
   },
@@ -145,8 +146,9 @@ export function trace({ query, signal }) {
     note('trace', { entity: text, client, address });
     const request = { entityId: entity?.id, clientId: client, ipAddress: address.trim(), durationS };
     const { status, stop, content } = traceView(request, AbortSignal.any([signal, running.signal]));
-    const link = entity && make('a', { href: pageOf(entity.kind, entity.id) }, entity.name || entity.id);
-    fill(place, make('div.bar.firm', status, link, stop), content);
+    const owner = entity && make('a', { href: pageOf(entity.kind, entity.id) }, entity.name || entity.id);
+    const times = make('span.hint', t('time.zone', { zone: zone() }));
+    fill(place, make('div.bar.firm', status, owner, times, stop), content);
   };
   const labels = { entity: t('trace.entity'), client: 'Client ID', address: t('trace.address') };
   const durations = DURATIONS_S.map((seconds) => [String(seconds), duration(seconds)]);

@@ -10,6 +10,7 @@ import { ask, openDialog } from './dialog.js';
 import { choice, field, form, mistake } from './form.js';
 import { failure, say } from './notice.js';
 import { labels, pairs } from './pairs.js';
+import { live } from './poll.js';
 import { serverAuthorityButton } from './server_authority.js';
 
 /**
@@ -24,6 +25,7 @@ import { serverAuthorityButton } from './server_authority.js';
  * @property {import('./certificate_facts.js').Details} details
  */
 
+const EVERY_S = 15;
 const NAME_FIELDS = ['cn', 'serial_number', 'san_dns', 'san_uri', 'san_email', 'san_hardware_serial'];
 
 /** @param {string} registryId */
@@ -46,9 +48,8 @@ export async function unblock(registryId, name) {
  */
 export async function authoritiesCard(registryId, signal) {
   const [path, list] = [pathOf(registryId), make('ul.rows')];
-  const read = async () => {
-    /** @type {{authorities: Authority[]}} */
-    const { authorities } = await get(path, {}, signal);
+  /** @param {{authorities: Authority[]}} response */
+  const draw = ({ authorities }) => {
     fill(list, authorities.map(row), !authorities.length && make('li.soft', t('authorities.none')));
   };
   /** @param {Authority} authority */
@@ -84,7 +85,7 @@ export async function authoritiesCard(registryId, signal) {
       make('p', t('unblock.text')),
       field({ label: t('name'), name: 'name' }),
     );
-  await read();
+  const read = await live(EVERY_S, signal, () => get(path, {}, signal), draw);
   const actions = make(
     'div.actions.start',
     mayAdminister() && make('button.button.small', { onclick: () => add(path, read) }, t('authority.add')),

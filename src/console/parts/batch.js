@@ -3,6 +3,7 @@
 import { writeTable } from '../csv.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { openDialog } from './dialog.js';
 import { download } from './download.js';
 
 const AT_ONCE = 6;
@@ -17,12 +18,13 @@ const HOPELESS = [0, 401];
  * @param {Item[]} items
  * @param {(item: Item) => string} called
  * @param {(item: Item) => Promise<unknown>} act
+ * @param {() => HTMLElement | undefined} [warnings] renders the warnings that `act` has collected
  * @returns {Promise<Item[]>} those for which it has succeeded
  */
-export async function runBatch(place, items, called, act) {
+export async function runBatch(place, items, called, act, warnings) {
   const dialog = place.closest('dialog');
   const progress = make('progress', { max: items.length, value: 0, 'aria-label': t('batch.progress') });
-  const [count, list, outcome] = [make('p.soft'), make('ul.rows.failures'), make('div', { role: 'status' })];
+  const [count, list, outcome] = [make('p.soft'), make('ul.rows.failures'), make('div.stack', { role: 'status' })];
   /** @type {Item[]} */
   const done = [];
   /** @type {string[][]} */
@@ -60,9 +62,14 @@ export async function runBatch(place, items, called, act) {
     left > 0 && t('batch.left', { n: left }),
   ];
   count.remove();
-  fill(outcome, make(done.length < items.length ? 'p.warning' : 'p.answer.good', said.filter(Boolean).join(' ')));
+  const warned = warnings?.();
+  const summary = done.length < items.length ? 'p.warning' : warned ? 'p' : 'p.answer.good';
+  fill(outcome, warned, make(summary, said.filter(Boolean).join(' ')));
   button.textContent = t('done');
   const save = () => download('failures.csv', writeTable([['device', 'error'], ...failures]));
   if (failures.length) actions.prepend(make('button.button', { onclick: save }, t('batch.save_failures')));
+  // Closing the dialog stops the work, but must not hide what went wrong until then.
+  if (!dialog.open && (warned || failures.length))
+    openDialog(dialog.querySelector('h2').textContent, () => make('div.stack', outcome, list));
   return done;
 }

@@ -11,6 +11,7 @@ import { choice, field, form } from './form.js';
 import { failure } from './notice.js';
 import { preview } from './payload.js';
 import { keepingFocus, poll } from './poll.js';
+import { rolloutWarning } from './rollouts.js';
 
 /**
  * @typedef {object} Command
@@ -83,10 +84,10 @@ export const commandRequest = ({ payload, subtopic, expiresInS, key, maxAttempts
 });
 
 /**
- * @param {{id: string}} device
+ * @param {{id: string, registryId: string}} device
  * @param {AbortSignal} signal
  */
-export async function commandsCard({ id }, signal) {
+export async function commandsCard({ id, registryId }, signal) {
   const [list, trouble] = [make('div'), make('div')];
   const heading = make('h2', { tabindex: '-1' }, t('commands'));
   let [shown, showsAll, reads] = ['', false, 0];
@@ -127,10 +128,9 @@ export async function commandsCard({ id }, signal) {
     /** @param {Record<string, string>} values */
     const act = async (values) => {
       const { overtakes, viaGateway } = await change('POST', commandsOf(id), commandRequest(values));
-      const names = overtakes?.join(', ');
       close();
-      if (viaGateway) fill(trouble, make('p.warning', t('command.via_gateway')));
-      else if (names) fill(trouble, make('p.warning', t('rollout.overtakes', { names })));
+      const unreachable = viaGateway && make('p.warning', t('command.via_gateway'));
+      fill(trouble, unreachable, rolloutWarning('rollout.overtakes', registryId, overtakes));
       await read().catch(fail);
       list.scrollIntoView({ block: 'nearest' });
     };

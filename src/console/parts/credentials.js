@@ -12,17 +12,21 @@ import { copyButton, idText } from './copy.js';
 import { ask, openDialog } from './dialog.js';
 import { form } from './form.js';
 import { newPassword } from './password.js';
+import { live } from './poll.js';
 
-/** The section with all of them. */
-export async function credentials(kind, entity, signal) {
+const EVERY_S = 15;
+
+/** The section with all of them. `none` is shown if there are none. */
+export async function credentials(kind, entity, signal, none = make('li.strong', t('credentials.none'))) {
   const list = make('ul.rows');
   /** The fingerprint of the certificate in use, if the owner has never connected with another. */
   let onlyUsed = '';
-  const read = async () => {
-    const [{ passwords = [] }, certificates] = await Promise.all([
+  const load = () =>
+    Promise.all([
       get(pathOf(kind, entity.id, '/passwords'), {}, signal),
       getAll('/rookery/v1/certificates', 'certificates', { entityId: entity.id }, signal),
     ]);
+  const draw = ([{ passwords = [] }, certificates]) => {
     const used = certificates.filter((each) => each.lastUsedTime);
     onlyUsed = used.length === 1 ? used[0].fingerprint : '';
     fill(
@@ -34,7 +38,7 @@ export async function credentials(kind, entity, signal) {
           certificateFacts(details, [[t('last_used'), when(lastUsedTime)]]),
         ]),
       ),
-      !passwords.length && !certificates.length && make('li.strong', t('credentials.none')),
+      !passwords.length && !certificates.length && none,
     );
   };
   const row = (title, id, rest, { createdAt }, more) => {
@@ -58,10 +62,10 @@ export async function credentials(kind, entity, signal) {
         make('span.cut.hint', { title: id }, t(more ? 'credentials.fingerprint' : 'credentials.password_id', { id })),
         more,
       ),
-      mayEdit() && make('button.button.small', { onclick: remove }, t('remove')),
+      mayEdit() && make('button.button.small', { onclick: remove, 'data-key': id }, t('remove')),
     );
   };
-  await read();
+  const read = await live(EVERY_S, signal, load, draw);
   const actions =
     mayEdit() &&
     make(

@@ -5,8 +5,10 @@ import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
+import { ageNote } from './age.js';
 import { idText } from './copy.js';
 import { ask } from './dialog.js';
+import { namedTopic } from './names.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { keepingFocus } from './poll.js';
@@ -51,7 +53,8 @@ export function deadLetters(outputPath, refresh, signal) {
     trail = wanted;
     const rows = page.deadLetters.map((letter) => letterRow(letter, retry, askToDelete));
     const pages = pager(trail, page.nextPageToken, turn);
-    keepingFocus(() => fill(list, rows.length > 0 && make('ol.rows.letters', rows), pages));
+    const age = ageNote(() => turn(trail));
+    keepingFocus(() => fill(list, rows.length > 0 && make('ol.rows.letters', rows), pages, age));
     if (document.activeElement === document.body) heading.focus({ preventScroll: true });
   };
   /** @param {string[]} wanted */
@@ -133,7 +136,7 @@ function pager(trail, next, turn) {
  * @param {(ids: string[]) => void} askToDelete
  */
 function letterRow({ id, message, error, time }, retry, askToDelete) {
-  const details = make('details', make('summary', make('code', message.topic), ' ', make('span', preview(message))));
+  const details = make('details', make('summary', namedTopic(message.topic), ' ', make('span', preview(message))));
   details.addEventListener('toggle', () => details.append(messageDetails(message), idText(id)), { once: true });
   return make(
     'li',

@@ -2,11 +2,12 @@
 // there are.
 
 import { fill, make } from '../dom.js';
-import { clock, when } from '../format.js';
+import { clock, exact, when, zone } from '../format.js';
 import { t } from '../i18n.js';
 import { isPressing } from '../press.js';
 import { segments } from './form.js';
 import { LiveTree } from './live_tree.js';
+import { namedTopic } from './names.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { keepFollowing } from './stream.js';
@@ -15,12 +16,12 @@ const ROWS_MAX = 300;
 const DRAWN_EVERY_MS = 250;
 
 /**
- * A view of the messages of a registry or broker that match a filter. It ends with the signal. `names` has those of devices
- * by their ids, as far as they are known. With `deviceId` it shows what that device is sent.
+ * A view of the messages of a registry or broker that match a filter. It ends with the signal.
+ * With `deviceId` it shows what that device is sent.
  * `publisherId` and `clientId` select one publisher.
  */
-export function feed({ signal, names = new Map(), hiddenPrefixes = [], ...query }) {
-  const view = new Feed(names, hiddenPrefixes);
+export function feed({ signal, hiddenPrefixes = [], ...query }) {
+  const view = new Feed(query.spaceId, hiddenPrefixes);
   view.run(query, signal);
   return view.node;
 }
@@ -32,7 +33,7 @@ class Feed {
   leftOut = 0;
   paused = false;
 
-  constructor(names, hiddenPrefixes) {
+  constructor(spaceId, hiddenPrefixes) {
     this.hiddenPrefixes = hiddenPrefixes;
     this.count = make('span.soft');
     this.pause = make(
@@ -40,7 +41,7 @@ class Feed {
       { 'aria-pressed': 'false', onclick: () => this.hold(!this.paused) },
       t('feed.pause'),
     );
-    this.tree = new LiveTree(names);
+    this.tree = new LiveTree(spaceId);
     const empty = () => {
       this.list.replaceChildren();
       this.tree.clear();
@@ -57,15 +58,22 @@ class Feed {
     });
     this.list = make('ol.feed.named', { 'aria-label': t('feed') });
     this.trouble = make('div');
-    const bar = make('div.bar.firm', this.count, views, this.pause, clear);
-    this.node = make('div', bar, this.trouble, this.list, this.tree.node);
+    this.gap = make('p.hint');
+    const times = make('span.hint', t('time.zone', { zone: zone() }));
+    const bar = make('div.bar.firm', this.count, times, views, this.pause, clear);
+    this.node = make('div', bar, this.trouble, this.gap, this.list, this.tree.node);
   }
 
   run(query, signal) {
     const drawing = setInterval(() => this.draw(), DRAWN_EVERY_MS);
     signal.addEventListener('abort', () => clearInterval(drawing));
+    let attempts = 0;
+    const begin = () => {
+      if (!this.seen) fill(this.count, t('feed.waiting'));
+      if (attempts++) fill(this.gap, t('feed.interrupted', { time: exact(Date.now()) }));
+    };
     keepFollowing('/rookery/v1/messages:follow', query, signal, {
-      begin: () => this.seen || fill(this.count, t('feed.waiting')),
+      begin,
       take: (answers) => this.take(answers),
       fail: (error) => fill(this.trouble, failure(error)),
     });
@@ -123,7 +131,7 @@ function row(message, opened) {
       'summary',
       make('span.soft', message.at ? clock(message.at) : ''),
       make('span', { title: clientId }, publisher, ' ', make('span.soft', clientId)),
-      make('code.topic', { title: message.topic }, topic),
+      Object.assign(namedTopic(topic), { title: message.topic }),
       make('span.preview', age, preview(message)),
     ),
   );

@@ -47,9 +47,9 @@ export function segments({ label, options, value, onchange }) {
 }
 
 /** A form that does something when it is sent. `act` gets its values by name. */
-export function form({ action, act, cancel = null, inline = false }, ...content) {
+export function form({ action, act, cancel = null, inline = false, isPrimary = true }, ...content) {
   const place = make('div');
-  const button = make('button.button.primary', { type: 'submit' }, action);
+  const button = make(`button.button${isPrimary ? '.primary' : ''}`, { type: 'submit' }, action);
   const buttons = make('div.actions', cancel && make('button.button', { onclick: cancel }, t('cancel')), button);
   const node = make(`form${inline ? '.inline' : ''}`, { novalidate: true }, content, buttons, place);
   node.addEventListener('submit', async (event) => {

@@ -82,7 +82,7 @@ export function historyCharts({ spaceId, hasDevices = true }, signal) {
     update();
   };
   update();
-  poll(EVERY_S, signal, update);
+  poll(EVERY_S, signal, read);
   const options = [...RANGES_S.keys()].map((key) => [key, t(`range.${key}`)]);
   const queues = make(
     'div.links.hint',

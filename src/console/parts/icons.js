@@ -11,6 +11,7 @@ const PATHS = {
   messages: 'M4 5h16v11H9l-5 4z',
   sessions: 'M9 7H5a4 4 0 0 0 0 10h4M15 7h4a4 4 0 0 1 0 10h-4M8 12h8',
   trace: 'M3 12h4l3-7 4 14 3-7h4',
+  routes: 'M3 12h6l5-6h7M9 12l5 6h7M18 3l3 3-3 3M18 15l3 3-3 3',
   usage: 'M12 3a9 9 0 1 0 9 9h-9zM16 3.5A9 9 0 0 1 20.5 8H16z',
   groups: 'M3 12h15M8 12l5-7h5M8 12l5 7h5M21 5h.01M21 12h.01M21 19h.01',
   outputs: 'M3 8v8M3 12h9M9 9l3 3-3 3M15 7c0-2.500 6-2.500 6 0s-6 2.500-6 0v10c0 2.500 6 2.500 6 0V7',

@@ -5,7 +5,9 @@ import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
 import { isPressing } from '../press.js';
+import { visibleTopic } from './names.js';
 import { failure } from './notice.js';
+import { keepingFocus } from './poll.js';
 import { numberPlot, Readings } from './readings.js';
 import { keepFollowing } from './stream.js';
 import { table } from './table.js';
@@ -39,7 +41,8 @@ const COLUMNS = [
   {
     title: t('values.what'),
     kind: 'main',
-    cell: ({ topic, path }) => [path || topic, ' ', path && make('span.label', { title: topic }, topic)],
+    cell: ({ topic, path }) =>
+      path ? [path, ' ', make('span.label', { title: topic }, visibleTopic(topic))] : visibleTopic(topic),
   },
   { title: t('values.value'), kind: 'plain', cell: ({ value }) => (value instanceof Node ? value : make('code', value)) },
   {
@@ -70,7 +73,8 @@ function rowsOf(topics, search, expand) {
   );
   return sorted.flatMap(([topic, { values, message }]) => {
     if (!search && values.size > (isDiscovery(topic) ? 1 : EXPANDED_FIELDS_MAX)) {
-      const value = make('button.link', { onclick: () => expand(topic) }, t('values.fields', { n: values.size }));
+      const onclick = () => expand(topic);
+      const value = make('button.link', { onclick, 'data-key': topic }, t('values.fields', { n: values.size }));
       return [{ topic, path: '', value, message }];
     }
     const fields = [...values].filter(([path]) => `${topic} ${path}`.toLowerCase().includes(search));
@@ -144,12 +148,10 @@ export async function lastValues(device, signal) {
   const trouble = make('div');
   const plot = numberPlot();
   const draw = () => {
-    // Whoever selects a value wants to copy it.
-    const isHeld = !getSelection().isCollapsed && list.contains(getSelection().anchorNode);
-    if (!isChanged || isHeld || list.contains(document.activeElement) || (document.hidden && list.firstChild)) return;
+    if (!isChanged || (document.hidden && list.firstChild)) return;
     isChanged = false;
     const sorted = [...topics].sort(([one], [other]) => one.localeCompare(other));
-    drawTable();
+    keepingFocus(drawTable);
     // One stored value is no course yet.
     const moving = sorted.filter(([, { count, message }]) => count > 1 || !message.retain);
     /** @type {(topic: string, path: string) => string} */

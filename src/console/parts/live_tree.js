@@ -3,7 +3,10 @@
 import { fill, make } from '../dom.js';
 import { clock, number } from '../format.js';
 import { t } from '../i18n.js';
+import { link } from '../router.js';
+import { deviceName, mayBeDevice, namedTopic, visibleTopic } from './names.js';
 import { messageDetails, preview } from './payload.js';
+import { keepingFocus } from './poll.js';
 import { numberPlot, Readings } from './readings.js';
 import { table } from './table.js';
 
@@ -27,9 +30,9 @@ export class LiveTree {
   buttons = new Map();
   chosen = '';
 
-  /** @param {Map<string, string>} names of devices, by their ids */
-  constructor(names) {
-    this.names = names;
+  /** @param {string} spaceId */
+  constructor(spaceId) {
+    this.spaceId = spaceId;
     this.root = make('ul.tree', { 'aria-label': t('nav.topics') });
     this.cut = make('p.warning', { hidden: true }, t('tree.cut', { n: TOPICS_MAX }));
     this.values = make('div.values', make('p.soft', t('tree.choose')));
@@ -69,7 +72,7 @@ export class LiveTree {
       fill(text, preview(message));
       fill(counted, number(count));
     }
-    if (this.changed.has(this.chosen)) this.drawChosen();
+    if (this.changed.has(this.chosen)) keepingFocus(() => this.drawChosen());
     this.changed.clear();
   }
 
@@ -77,23 +80,33 @@ export class LiveTree {
   add(topic) {
     const all = topic.split('/');
     const levels = all.length > LEVELS_MAX ? [...all.slice(0, LEVELS_MAX), all.slice(LEVELS_MAX).join('/')] : all;
-    /** @param {number} at */
-    const title = (at) => (at === 1 && levels[0] === '$devices' && this.names.get(levels[1])) || levels[at] || '""';
+    /** @type {(at: number, title: HTMLElement, content: HTMLElement) => void} */
+    const addRow = (at, title, content) => {
+      const [parent, row] = [list, make('li', content)];
+      /** @param {string} text */
+      const setTitle = (text) => {
+        title.textContent = text;
+        insert(parent, text, row);
+      };
+      setTitle(visibleTopic(levels[at]) || '""');
+      if (mayBeDevice(levels[at], levels.slice(0, at).join('/')))
+        deviceName(levels[at]).then((name) => name && row.parentNode && setTitle(name));
+    };
     let list = this.root;
     for (let at = 0; at < levels.length - 1; at += 1) {
       const path = levels.slice(0, at + 1).join('/');
       if (!this.branches.has(path)) {
         this.branches.set(path, make('ul'));
         const open = !at || this.topics.size <= OPEN_TOPICS_MAX;
-        insert(list, title(at), make('details', { open }, make('summary', title(at)), this.branches.get(path)));
+        const summary = make('summary');
+        addRow(at, summary, make('details', { open }, summary, this.branches.get(path)));
       }
       list = this.branches.get(path);
     }
-    const name = title(levels.length - 1);
-    const parts = [make('span.strong', name), make('span.preview'), make('span.label')];
+    const parts = [make('span.strong'), make('span.preview'), make('span.label')];
     const button = make('button.leaf', { onclick: () => this.choose(topic) }, parts);
     this.buttons.set(topic, button);
-    insert(list, name, button);
+    addRow(levels.length - 1, parts[0], button);
     return button;
   }
 
@@ -117,7 +130,8 @@ export class LiveTree {
     ];
     fill(
       this.values,
-      make('p', make('code.strong', this.chosen), ' ', make('span.soft', message.at && clock(message.at))),
+      make('p', make('span.strong', namedTopic(this.chosen)), ' ', make('span.soft', message.at && clock(message.at))),
+      make('p', make('a', { href: link('routes', { space: this.spaceId, topic: this.chosen }) }, t('routes.title'))),
       table(t('values'), columns, [...new Set([...values.keys(), ...before.keys()])]),
     );
     this.plot.show(new Map([...courses].map(([path, course]) => [path || t('payload'), course])));
@@ -131,13 +145,21 @@ export class LiveTree {
 }
 
 /**
+ * Inserts or moves a row, and keeps the list sorted by title.
  * @param {HTMLElement} list
  * @param {string} title
- * @param {HTMLElement} content
+ * @param {HTMLElement} row
  */
-function insert(list, title, content) {
-  const next = [...list.children].find((row) => order.compare(row.getAttribute('data-name'), title) > 0);
-  list.insertBefore(make('li', { 'data-name': title }, content), next ?? null);
+function insert(list, title, row) {
+  row.remove();
+  row.dataset.name = title;
+  let [low, high] = [0, list.childElementCount];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (order.compare(list.children[middle].getAttribute('data-name'), title) > 0) high = middle;
+    else low = middle + 1;
+  }
+  list.insertBefore(row, list.children[low] ?? null);
 }
 
 /**

@@ -21,7 +21,8 @@ export function failure(error) {
 export const section = (content) =>
   content.catch((error) => {
     if (error.name === 'AbortError') throw error;
-    return error.status === 403 ? null : make('section.card', failure(error));
+    const retry = make('button.button.small', { onclick: () => dispatchEvent(new Event('retry')) }, t('again'));
+    return error.status === 403 ? null : make('section.card', failure(error), retry);
   });
 
 /** Says for a moment what was done. */

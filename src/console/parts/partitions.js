@@ -2,6 +2,7 @@
 
 import { get } from '../api.js';
 import { fill, make } from '../dom.js';
+import { isOutdated } from '../freshness.js';
 import { knows, t } from '../i18n.js';
 import { table } from './table.js';
 
@@ -37,7 +38,7 @@ export function partitionCard() {
     if (!health) return void place.replaceChildren();
     const n = health.survivesNodeLosses;
     const survives = n > 0 ? t('partitions.survive', { n }) : t('partitions.no_spare');
-    fill(sentence, survives, ' ', t('partitions.offline', { n: health.offlineSessions }));
+    fill(sentence, !isOutdated && survives, ' ', t('partitions.offline', { n: health.offlineSessions }));
     fill(list, table(t('partitions.list'), columns(partitions), partitions));
     if (!card.isConnected) {
       details.open = partitions.some(({ state }) => state !== 'ok');
@@ -66,6 +67,7 @@ function columns(partitions) {
 
 /** @param {Partition} partition */
 function condition({ state, full }) {
+  if (isOutdated) return t('unknown');
   const key = `partition.${state}`;
   const colour = full || state === 'leaderless' ? 'bad' : state === 'ok' ? 'good' : 'warn';
   return [make(`span.dot.${colour}`), ' ', knows(key) ? t(key) : state, full && `, ${t('partition.full')}`];

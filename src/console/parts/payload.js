@@ -6,6 +6,7 @@ import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
 import { parse, written } from '../json.js';
 import { segments } from './form.js';
+import { nameText, topicDeviceLink, visibleTopic } from './names.js';
 import { facts } from './table.js';
 
 const SHOWN_BYTES = 16 * 1024;
@@ -65,8 +66,9 @@ export function messageDetails(message) {
     data.length > SHOWN_BYTES && make('p.hint', t('payload.cut', { size: bytes(data.length) })),
     facts(
       [
-        [t('topic'), message.topic && make('code', message.topic)],
-        [t('publisher'), message.publisherName],
+        [t('topic'), message.topic && make('code', visibleTopic(message.topic))],
+        [t('rollout.device'), topicDeviceLink(message.topic)],
+        [t('publisher'), message.publisherName || (message.publisherId && nameText(message.publisherId))],
         ['Client ID', message.clientId],
         [t(message.retain ? 'message.published' : 'message.received'), message.at && exact(message.at)],
         [t('message.size'), bytes(data.length)],

@@ -1,5 +1,10 @@
 // Repeats what a page shows: gently, and only while somebody can see it.
 
+import { freshness, tracked } from '../freshness.js';
+import { saveViewState } from './view_state.js';
+
+const RETRY_S = 5;
+
 /** Waits so long, or until the signal ends. */
 export function pause(seconds, signal) {
   return new Promise((resolve) => {
@@ -28,43 +33,57 @@ export async function visible(signal) {
 }
 
 /**
- * Calls `read` at an interval in seconds until the signal ends. One call at a time; one that fails is tried again: the page
- * shows elsewhere that the server does not answer.
+ * Calls `read` at an interval in seconds until the signal ends. One call at a time; one that fails is tried again,
+ * and the banner says how old the page is.
  */
 export async function poll(seconds, signal, read) {
+  const refresh = tracked(read, signal);
+  let hasSucceeded = true;
   for (;;) {
-    await pause(seconds, signal);
+    await pause(hasSucceeded ? seconds : Math.min(seconds, RETRY_S), signal);
     await visible(signal);
     if (signal.aborted) return;
-    await read().catch((error) => {
-      if (error.status === undefined && error.name !== 'AbortError') console.error(error);
-    });
+    hasSucceeded = await refresh();
   }
 }
 
 /**
  * Draws anew without losing the focus: it goes from a link or button that is gone to the one that says the same. Those
- * that look alike in every row differ by `data-key`.
+ * that look alike in every row differ by `data-key`. Selected text and open sections stay too.
  */
 export function keepingFocus(draw) {
   const before = document.activeElement;
+  const restore = saveViewState();
   draw();
+  restore();
   if (before.isConnected) return;
-  const says = (node) => [node.getAttribute('href'), node.ariaLabel, node.dataset.key, node.textContent].join();
+  const says = (node) =>
+    [node.getAttribute('href'), node.ariaLabel, node.dataset.key, node.name, node.textContent].join();
   const same = [...document.querySelectorAll(before.localName)].find((node) => says(node) === says(before));
   same?.focus({ preventScroll: true });
 }
 
-/** Calls `show` with what `read` answers: now, and later whenever it has changed. */
+/**
+ * Calls `show` with what `read` answers: now, and later whenever it or `isOutdated` has changed. Returns a function
+ * that refreshes at once.
+ */
 export async function live(seconds, signal, read, show) {
   let shown;
+  let latest;
+  let [started, finished] = [0, 0];
+  const draw = () => keepingFocus(() => show(latest));
   const update = async () => {
+    const mine = ++started;
     const answer = await read();
+    if (mine < finished) return;
+    finished = mine;
     const text = JSON.stringify(answer);
     if (text === shown || signal.aborted) return;
-    shown = text;
-    keepingFocus(() => show(answer));
+    [shown, latest] = [text, answer];
+    draw();
   };
   await update();
   poll(seconds, signal, update);
+  freshness.addEventListener('outdated', draw, { signal });
+  return update;
 }

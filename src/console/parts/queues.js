@@ -7,6 +7,7 @@ import { bytes, number, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { ask, openDialog } from './dialog.js';
+import { namedTopic, visibleTopic } from './names.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { live } from './poll.js';
@@ -265,12 +266,12 @@ function peek(path, title, count, mayRemove, refresh) {
 function messageRow(message, path, id, refresh) {
   const line = [
     make('span.soft', when(message.at)),
-    make('code.topic', message.topic),
+    namedTopic(message.topic),
     make('span.preview', preview(message)),
   ];
   const details = make('details', make('summary', line));
   const row = make('li', details);
-  const text = t('queue.remove_text', { topic: message.topic });
+  const text = t('queue.remove_text', { topic: visibleTopic(message.topic) });
   const question = { title: t('queue.remove_title'), text, action: t('queue.remove') };
   const removed = () => {
     row.remove();

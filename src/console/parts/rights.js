@@ -3,7 +3,11 @@
 import { get } from '../api.js';
 import { make, fill } from '../dom.js';
 import { t } from '../i18n.js';
+import { link } from '../router.js';
 import { choice, field, form } from './form.js';
+import { live } from './poll.js';
+
+const EVERY_S = 15;
 
 /** @param {string} id */
 export const pathOfRights = (id) => `/rookery/v1/devices/${encodeURIComponent(id)}/rights`;
@@ -18,7 +22,6 @@ export const typeLabel = (type) =>
 /** The section. */
 export async function rights(device, signal) {
   const path = pathOfRights(device.id);
-  const { publish, subscribe, missingValues, deviceType } = await get(path, {}, signal);
   const row = (sign, { pattern, exceptions, rule, note }) =>
     make(
       'li',
@@ -32,10 +35,29 @@ export async function rights(device, signal) {
       make('span.soft', note || t('rights.rule', { rule })),
     );
   const answer = make('div', { role: 'status' });
+  const granted = make('div');
+  const clientIdField = field({ label: t('rights.client_id'), name: 'clientId' });
+  const draw = ({ publish, subscribe, missingValues, deviceType }) => {
+    clientIdField.hidden = !missingValues.includes('{client_id}');
+    // The last check may no longer hold.
+    fill(answer);
+    fill(
+      granted,
+      make('p.soft', t(typeLabel(deviceType) ? 'rights.application' : 'rights.built_in')),
+      make(
+        'ul.rows',
+        publish.map((each) => row(t('rights.publish'), each)),
+        subscribe.map((each) => row(t('rights.subscribe'), each)),
+      ),
+      missingValues.length > 0 && make('p.hint', t('rights.missing', { values: missingValues.join(', ') })),
+    );
+  };
+  await live(EVERY_S, signal, () => get(path, {}, signal), draw);
   const question = form(
     {
       action: t('rights.ask'),
       inline: true,
+      isPrimary: false,
       act: async ({ verb, topic, clientId }) =>
         fill(answer, reply(verb, (await get(path, { [verb]: topic, clientId }, signal)).answer)),
     },
@@ -51,21 +73,11 @@ export async function rights(device, signal) {
       ),
     }),
     field({ label: t('topic'), name: 'topic', placeholder: 'dt/pump-1/temperature' }),
-    missingValues.includes('{client_id}') && field({ label: t('rights.client_id'), name: 'clientId' }),
+    clientIdField,
   );
-  return make(
-    'section.card',
-    make('h2', t('rights')),
-    make('p.soft', t(typeLabel(deviceType) ? 'rights.application' : 'rights.built_in')),
-    make(
-      'ul.rows',
-      publish.map((each) => row(t('rights.publish'), each)),
-      subscribe.map((each) => row(t('rights.subscribe'), each)),
-    ),
-    missingValues.length > 0 && make('p.hint', t('rights.missing', { values: missingValues.join(', ') })),
-    question,
-    answer,
-  );
+  const href = link('routes', { space: device.registryId, publisher: device.id });
+  const recipients = make('p', make('a', { href }, t('routes.title')));
+  return make('section.card', make('h2', t('rights')), granted, question, answer, recipients);
 }
 
 function reply(verb, { allowed, topics, right, obstacle }) {

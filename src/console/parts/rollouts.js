@@ -2,7 +2,7 @@
 
 import { drawing, make } from '../dom.js';
 import { number } from '../format.js';
-import { knows, t } from '../i18n.js';
+import { knows, pieces, t } from '../i18n.js';
 import { link } from '../router.js';
 
 /** @typedef {Record<string, number>} Counts The number of devices with each status. */
@@ -41,6 +41,17 @@ export const rolloutPath = (registryId, name) =>
 
 /** @type {(registryId: string, name: string) => string} */
 export const rolloutLink = (registryId, name) => link(`rollouts/${registryId}/${name}`);
+
+/**
+ * A warning that links to the rollouts that it names. Nothing if there are none.
+ * @param {string} key of a text with the placeholder `names`
+ * @param {string} registryId
+ * @param {string[]} [rollouts]
+ */
+export function rolloutWarning(key, registryId, rollouts = []) {
+  const names = rollouts.map((name, at) => [at > 0 && ', ', make('a', { href: rolloutLink(registryId, name) }, name)]);
+  return names.length > 0 && make('p.warning', pieces(key, { names }));
+}
 
 /**
  * The translation of a value from the API, or the value itself if a newer server has added it.
@@ -88,15 +99,17 @@ export function progressBar(counts) {
 /**
  * The counts as text, which is also the legend of their bar.
  * @param {Counts} counts
+ * @param {(status: string) => string | false} [hrefOf] the page that lists the devices with a status
  */
-export const countList = (counts) =>
+export const countList = (counts, hrefOf) =>
   make(
     'span.dots',
     [...STATUSES, 'pending']
       .filter((status) => counts[status] > 0)
-      .map((status) =>
-        make('span.whole', make(`span.dot.${status}`), `${term('status', status)}: ${number(counts[status])}`),
-      ),
+      .map((status) => {
+        const [href, text] = [hrefOf?.(status), `${term('status', status)}: ${number(counts[status])}`];
+        return make('span.whole', make(`span.dot.${status}`), href ? make('a', { href }, text) : text);
+      }),
   );
 
 /**
@@ -140,7 +153,7 @@ export const obstacles = ({
       ? make('p.failure', t('rollout.partly_overridden', { n: partly }), ' ', change)
       : make('p.soft', t('rollout.overridden', { n: devices }), ' ', change);
   }),
-  overtakes.length > 0 && make('p.warning', t('rollout.overtakes', { names: overtakes.join(', ') })),
+  rolloutWarning('rollout.overtakes', registryId, overtakes),
   devicesViaGateway > 0 && make('p.warning', t('rollout.via_gateway', { n: Number(devicesViaGateway) })),
   sum(counts) === 0 && make('p.warning', t('rollout.no_matches')),
   errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
@@ -153,10 +166,10 @@ export const obstacles = ({
 ];
 
 /**
- * The unfinished and failed rollouts of one device.
- * @param {{registryId: string, rollouts?: {name: string, status: string, reason: string}[]}} status of the device
+ * The unfinished and failed rollouts of one device. Omits the obstacles that the diagnosis already gives.
+ * @param {{registryId: string, sentence: string, rollouts?: {name: string, status: string, reason: string}[]}} status
  */
-export const deviceRollouts = ({ registryId, rollouts = [] }) =>
+export const deviceRollouts = ({ registryId, sentence, rollouts = [] }) =>
   rollouts.length > 0 &&
   make(
     'ul.log',
@@ -168,7 +181,8 @@ export const deviceRollouts = ({ registryId, rollouts = [] }) =>
         make(
           'span',
           term('status', status),
-          reason && `: ${term(status === 'pending' ? 'obstacle' : 'reason', reason)}`,
+          reason && status !== 'pending' && `: ${term('reason', reason)}`,
+          reason && status === 'pending' && !sentence.includes(` ${name}`) && `: ${term('obstacle', reason)}`,
         ),
       ),
     ),

@@ -3,11 +3,15 @@
 import { ApiError, change, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
+import { setPageError } from '../freshness.js';
 import { pieces, t } from '../i18n.js';
 import { ask, openDialog } from './dialog.js';
 import { choice, field, form } from './form.js';
 import { pairs } from './pairs.js';
+import { live } from './poll.js';
 import { empty } from './table.js';
+
+const EVERY_S = 15;
 
 const pathOfRules = (registryId) => `/rookery/v1/registries/${encodeURIComponent(registryId)}/rules`;
 
@@ -66,17 +70,15 @@ export function ruleText(rule) {
 /** The section with all rules of a registry. */
 export async function rules(registryId, signal) {
   const place = make('ol.rows.numbered');
-  let known;
   const save = async (changed) => {
     try {
       await changeRules(registryId, changed);
     } finally {
-      known = await get(pathOfRules(registryId), {}, signal).catch(() => known);
-      draw();
+      await refresh().catch((error) => signal.aborted || setPageError(error.message));
     }
   };
   const replace = (rule) => edit(registryId, rule, (next) => save((all) => all.with(placeOf(rule, all), next)));
-  const draw = () =>
+  const draw = (known) =>
     fill(
       place,
       known.rules.map((rule, number) =>
@@ -101,8 +103,7 @@ export async function rules(registryId, signal) {
       action: t('remove'),
       act: () => save((all) => all.toSpliced(placeOf(rule, all), 1)),
     });
-  known = await get(pathOfRules(registryId), {}, signal);
-  draw();
+  const refresh = await live(EVERY_S, signal, () => get(pathOfRules(registryId), {}, signal), draw);
   const add = () =>
     edit(registryId, { devices: {}, publish: ['dt/{name}/#'], subscribe: ['cmd/{name}/#'], note: '' }, (next) =>
       save((all) => [...all, next]),
@@ -137,7 +138,7 @@ const lines = (text) =>
     .filter(Boolean);
 
 async function edit(registryId, rule, save) {
-  const { devices } = await get('/rookery/v1/devices', { registryId, pageSize: 50 });
+  const { devices } = await get('/rookery/v1/devices', { registryId, pageSize: 50, skipTotal: true });
   openDialog(
     t('rules.edit'),
     (close) => {

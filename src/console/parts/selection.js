@@ -6,6 +6,7 @@ import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
 import { runBatch } from './batch.js';
+import { BatchWarnings } from './batch_warnings.js';
 import { commandFields, commandRequest, commandsOf } from './commands.js';
 import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
@@ -58,7 +59,7 @@ const ACTIONS = {
     ],
     prepare: ({ config, part }) => {
       const patch = typedObject(config);
-      return ({ id }) => patchTwin(id, part.trim(), patch);
+      return ({ id }) => patchTwin(id, part.trim(), patch).then(JSON.parse);
     },
   },
   disable: { fields: () => make('p', t('selection.disable_text')), prepare: () => (it) => setAccess(it.id, 'disable') },
@@ -164,7 +165,10 @@ export class DeviceSelection {
     const [action, place] = [t(`selection.do.${key}`), make('div.stack')];
     /** @param {Record<string, string>} values */
     const act = async (values) => {
-      const done = await runBatch(place, devices, nameOf, ACTIONS[key].prepare(values));
+      const [send, warnings] = [ACTIONS[key].prepare(values), new BatchWarnings()];
+      /** @param {Device} device */
+      const apply = async (device) => warnings.add(device, await send(device));
+      const done = await runBatch(place, devices, nameOf, apply, () => warnings.render());
       // After a failure the rest stays ticked, for another attempt.
       if (key === 'delete' || done.length < devices.length) this.set(done, false);
       this.refresh();

@@ -1,15 +1,13 @@
 // What stands around every page: the way to the others, who is signed in, language and theme.
 
-import { events, get, keptToken, staleSince, useToken } from '../api.js';
 import { caller, mayAdminister, mayReadMessagesInAnyFolder, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { exact } from '../format.js';
 import { LANGUAGES, choose, language, t } from '../i18n.js';
-import { revokeLogin } from '../sso.js';
+import { go } from '../router.js';
+import { signOut } from '../tabs.js';
+import { banner } from './banner.js';
 import { icon } from './icons.js';
-import { poll } from './poll.js';
 
-const ALIVE_EVERY_S = 5;
 const THEME = 'rookery.theme';
 const THEMES = ['auto', 'light', 'dark'];
 
@@ -41,6 +39,7 @@ function pages() {
     data: [
       ['messages', 'messages', mayReadMessagesInAnyFolder()],
       ['topics', 'topics', mayReadMessagesInAnyFolder()],
+      ['routes', 'routes', true],
       ['outputs', 'outputs', true],
     ],
     clients: [
@@ -119,8 +118,8 @@ export function frame(shell) {
   );
   shell.replaceChildren(
     make('a.skip', { href: '#main', onclick: skip }, t('skip')),
-    make('header', brand, menu, nav, who),
-    make('div.page', away(), main),
+    make('header', brand, searchBox(), menu, nav, who),
+    make('div.page', banner(), main),
   );
   let current = '';
   const mark = () => {
@@ -143,39 +142,36 @@ export function frame(shell) {
   return { main, showCaller };
 }
 
-/** Says so while the server does not answer, or does not serve. */
-function away() {
-  const place = make('p.away', { role: 'status' });
-  let answers = true;
-  const draw = () => {
-    const stale = staleSince ? t('error.stale', { time: exact(staleSince) }) : '';
-    const text = answers ? stale : t('error.away');
-    if (place.textContent !== text) place.textContent = text;
-  };
-  events.addEventListener('reachable', ({ detail }) => {
-    answers = detail;
-    draw();
+/** Searches only on Enter, because a search can scan the fleet. */
+function searchBox() {
+  const input = make('input', {
+    type: 'search',
+    placeholder: t('search'),
+    title: t('search.label'),
+    'aria-label': t('search.label'),
+    maxlength: '256',
+    autocomplete: 'off',
+    autocapitalize: 'off',
+    spellcheck: 'false',
   });
-  events.addEventListener('stale', draw);
-  draw();
-  // Any node answers this at once; what the pages ask for may first wait for a leader.
-  poll(ALIVE_EVERY_S, new AbortController().signal, () => get('/rookery/v1/caller'));
-  return place;
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => {
+    event.preventDefault();
+    if (!input.value.trim()) return;
+    input.blur();
+    go('search', { q: input.value.trim() });
+  };
+  return make('form.finder', { role: 'search', onsubmit }, icon('search'), input);
 }
 
 function signedIn() {
-  const leave = () => {
-    if (caller.isLogin) revokeLogin(keptToken());
-    useToken(null);
-    location.reload();
-  };
   return [
     make('p', make('span.strong.cut', caller.name || caller.id), make('span.soft', t(`role.${caller.role}`))),
     make(
       'div',
       languageSwitch(),
       themeSwitch(),
-      make('button.quiet', { title: t('sign_out'), 'aria-label': t('sign_out'), onclick: leave }, icon('leave')),
+      make('button.quiet', { title: t('sign_out'), 'aria-label': t('sign_out'), onclick: signOut }, icon('leave')),
     ),
   ];
 }

@@ -4,6 +4,8 @@ import { follow } from '../api.js';
 import { pause, visible } from './poll.js';
 
 const RETRY_S = 3;
+// A laptop that wakes up needs a few attempts to find its network.
+const QUIET_ATTEMPTS = 5;
 const UNSEEN_MS = 5 * 60 * 1000;
 
 // What will not be better at the next attempt.
@@ -24,17 +26,21 @@ function whileSeen(signal) {
 
 /**
  * Calls `take` with the lines of a stream as they come, until the signal ends. `begin` is called before it begins, and again
- * whenever it has to begin anew, `fail` with each error.
+ * whenever it has to begin anew, `fail` with each error except a brief loss of the connection.
  */
 export async function keepFollowing(path, query, signal, { begin, take, fail }) {
+  let failures = 0;
   while (!signal.aborted) {
     const seen = whileSeen(signal);
     try {
       begin();
-      for await (const lines of follow(path, query, seen)) take(lines);
+      for await (const lines of follow(path, query, seen)) {
+        failures = 0;
+        take(lines);
+      }
     } catch (error) {
       if (signal.aborted) return;
-      if (!seen.aborted) fail(error);
+      if (!seen.aborted && (error.status !== 0 || ++failures > QUIET_ATTEMPTS)) fail(error);
       if (FINAL.includes(error.status)) return;
     }
     await pause(RETRY_S, signal);

@@ -9,7 +9,8 @@ import { leaves, mergePatch, parse, written } from '../json.js';
 import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
 import { failure, say } from './notice.js';
-import { poll } from './poll.js';
+import { keepingFocus, poll } from './poll.js';
+import { rolloutWarning } from './rollouts.js';
 import { table } from './table.js';
 
 /** @typedef {import('../json.js').JsonObject} JsonObject */
@@ -65,7 +66,7 @@ export async function twinCard(device, signal) {
     const isInSync = twin.get('inSync');
     const verdict = t(isInSync ? 'twin.in_sync' : 'twin.differs');
     fill(mark, twin.get('config') && make(`span.label.${isInSync ? 'good' : 'warn'}`, verdict));
-    fill(body, comparison(twin));
+    keepingFocus(() => fill(body, comparison(twin)));
   };
   /** @param {Error} error */
   const fail = (error) => {
@@ -96,7 +97,12 @@ export async function twinCard(device, signal) {
       read().catch(fail);
     },
   });
-  const edited = () => Promise.all([read(), findParts()]).catch(fail);
+  const warning = make('div', { role: 'alert' });
+  /** @param {string[]} overwrittenBy */
+  const edited = (overwrittenBy) => {
+    fill(warning, rolloutWarning('rollout.overwrites', device.registryId, overwrittenBy));
+    return Promise.all([read(), findParts()]).catch(fail);
+  };
   const open = () => edit(device.id, part, edited).catch(fail);
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
@@ -105,6 +111,7 @@ export async function twinCard(device, signal) {
   return make(
     'section.card.twin',
     make('header.head', make('div.title', make('h2', t('twin')), mark), actions),
+    warning,
     body,
     known,
   );
@@ -143,7 +150,7 @@ function comparison(twin) {
  * The whole config is edited, and only what differs is sent: others may change other keys meanwhile.
  * @param {string} id
  * @param {string} part
- * @param {() => Promise<unknown>} edited
+ * @param {(overwrittenBy: string[]) => Promise<unknown>} edited
  */
 async function edit(id, part, edited) {
   const twin = parse(await exchange('GET', pathOf(id), { query: { part } }));
@@ -168,10 +175,10 @@ async function edit(id, part, edited) {
         ['ifVersion', twin.get('configVersion')],
       ];
       const answer = patch.size || replaces ? await patchTwin(id, part, patch, replaces ? whole : []) : '{}';
-      const names = JSON.parse(answer).overwrittenBy?.join(', ');
+      const { overwrittenBy = [] } = JSON.parse(answer);
       close();
-      say(names ? t('rollout.overwrites', { names }) : t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
-      await edited();
+      if (!overwrittenBy.length) say(t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
+      await edited(overwrittenBy);
     };
     return form(
       { action: t('save'), cancel: close, act },

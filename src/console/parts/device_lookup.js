@@ -1,0 +1,37 @@
+// Reads devices without a scan of the fleet, so that a page can repeat the request.
+
+import { get } from '../api.js';
+
+/** @typedef {import('./device_export.js').Summary} Summary */
+
+const PATH = '/rookery/v1/devices';
+// This many of the longest IDs fit the 8 KiB that proxies allow for a URL.
+const IDS_MAX = 100;
+
+/**
+ * Omits the devices that do not exist, or that the caller may not see.
+ * @param {string[]} ids
+ * @param {AbortSignal} [signal]
+ */
+export async function devicesById(ids, signal) {
+  /** @type {Map<string, Summary>} */
+  const found = new Map();
+  for (let at = 0; at < ids.length; at += IDS_MAX) {
+    const { devices } = await get(PATH, { ids: ids.slice(at, at + IDS_MAX), pageSize: IDS_MAX }, signal);
+    for (const device of devices) found.set(device.id, device);
+  }
+  return found;
+}
+
+/**
+ * Runs a query if all devices of its registry, or of the fleet, fit one lookup. Otherwise returns nothing.
+ * @param {{registryId?: string} & Record<string, unknown>} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<{devices: Summary[], total: number} | undefined>}
+ */
+export async function queryIfSmall(query, signal) {
+  const all = await get(PATH, { registryId: query.registryId, skipTotal: true, pageSize: IDS_MAX }, signal);
+  if (all.nextPageToken) return undefined;
+  const ids = all.devices.map((/** @type {Summary} */ { id }) => id);
+  return ids.length ? get(PATH, { ...query, ids }, signal) : all;
+}
