@@ -13,13 +13,14 @@ HERE = Path(__file__).parent
 SILENT = "The server is not responding"
 GOOD_NEWS = ["is healthy", "can tolerate", "Online ·", "has been online", "are online"]
 
-# The text of the row, or else of the page, around each generated ID.
+# Each generated ID with its row and the heading: a device's own page names the device once, above its log.
 ROWS_WITH_IDS = """
 const [main, found] = [document.querySelector('main'), []];
 const walker = document.createTreeWalker(main, NodeFilter.SHOW_TEXT);
 while (walker.nextNode()) {
   const row = walker.currentNode.parentElement.closest('summary, tr, li') ?? main;
-  for (const id of walker.currentNode.data.match(/\\b[a-z0-9]{20}\\b/g) ?? []) found.push([id, row.textContent]);
+  const context = `${main.querySelector('h1').textContent} ${row.textContent}`;
+  for (const id of walker.currentNode.data.match(/\\b[a-z0-9]{20}\\b/g) ?? []) found.push([id, context]);
 }
 return found;"""
 
