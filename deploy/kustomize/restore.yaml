@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.9.0
   annotations:
-    rookery/checksum: 801d62f4a14ce16b
+    rookery/checksum: 050dba7da23c9dc4
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6

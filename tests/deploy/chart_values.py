@@ -132,6 +132,26 @@ class ChartValues(unittest.TestCase):
         self.assertEqual([it["value"] for it in container["env"] if it["name"] == "ROOKERY_LOG__FORMAT"], ["text"])
         self.assertEqual([voter["priorityClassName"], voter["volumes"][-1]["name"], container["volumeMounts"][-1]["name"]], ["high", "extra", "extra"])
 
+    def test_only_voters_wait_for_a_machine_of_their_own(self):
+        for value, expected in {"null": None, "1": None, "3": 3}.items():
+            made = pods(render(f"voters: {{minMachines: {value}}}"))
+            spreads = [made[it]["spec"]["topologySpreadConstraints"][-1] for it in ("rookery", "rookery-edge")]
+            self.assertEqual([it.get("minDomains") for it in spreads], [expected, None])
+
+    def test_stuck_and_outdated_pods_are_replaced(self):
+        spec = render("")["StatefulSet/rookery"]["spec"]
+        self.assertEqual(spec["updateStrategy"], {"type": "RollingUpdate", "rollingUpdate": {}})
+        pod = spec["template"]["spec"]
+        periods = [it["terminationGracePeriodSeconds"] for it in (pod, pod["containers"][0]["livenessProbe"])]
+        self.assertEqual(periods, [300, 30])
+
+    def test_an_ip_block_that_may_not_see_clients_warns_but_never_fails(self):
+        values = "{strictValues: true, networkPolicy: {apiFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]}}"
+        cases = {"ClusterIP": False, "LoadBalancer": True, "NodePort,api.service.externalTrafficPolicy=Local": False}
+        for service, warns in cases.items():
+            done = template(values, f"--set=api.service.type={service}")
+            self.assertEqual((done.returncode, "WARNING: networkPolicy.apiFrom" in done.stdout), (0, warns), service)
+
     def test_the_platform_can_assign_the_user(self):
         for flag in ("--set=podUser=platform", "--api-versions=security.openshift.io/v1"):
             printed = template("", ALL_PODS, flag).stdout

@@ -35,6 +35,7 @@ voters:
     extraEnv: list of map
     extraVolumes: list of map
     extraVolumeMounts: list of map
+  minMachines: integer 1
   zoneFrom: string
   persistence:
     <<: &persistence {size: quantity, storageClass: string, whenScaled: one of Retain Delete}

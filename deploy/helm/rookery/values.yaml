@@ -36,6 +36,9 @@ containerSecurityContext: {}
 # until this value changes.
 voters:
   replicas: 3
+  # While fewer machines accept pods, such as during maintenance, a voter stays Pending rather than share a machine.
+  # In production, set this to the number of voters, 3 or 5. Your own topologySpreadConstraints replace it.
+  minMachines: 1
   # The pod field that names its zone. A partition's replicas are spread across zones. Kubernetes 1.35 and later set
   # this label. On earlier versions, spec.nodeName makes each machine a zone, if its name has at most 63 characters.
   zoneFrom: metadata.labels['topology.kubernetes.io/zone']
@@ -226,7 +229,8 @@ networkPolicy:
   enabled: true
   # Who may reach the metrics and health checks: peers of a network policy, or namespace selectors. Empty = every namespace.
   metricsFrom: []
-  # Who may reach the API, in the same forms. Empty = everybody.
+  # Who may reach the API, in the same forms. Empty = everybody. An ipBlock for clients outside Kubernetes needs
+  # api.service.externalTrafficPolicy=Local.
   apiFrom: []
   # Restricts outgoing traffic to DNS, the other nodes and the Kubernetes API. Required if the namespace denies egress.
   egress:

@@ -227,7 +227,8 @@ spec:
   serviceName: rookery-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -326,6 +327,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            # A stuck process cannot drain, so its preStop hook does not get the pod's whole grace period.
+            terminationGracePeriodSeconds: 30
           # Ready means that the node is a member, holds a lease and is not draining.
           # Its queue replicas must have caught up too, so rolling updates and evictions wait for them.
           readinessProbe:
@@ -389,7 +392,8 @@ spec:
   serviceName: rookery-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -485,6 +489,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            # A stuck process cannot drain, so its preStop hook does not get the pod's whole grace period.
+            terminationGracePeriodSeconds: 30
           # Ready means that the node is a member, holds a lease and is not draining.
           readinessProbe:
             httpGet: {path: "/readyz", port: ops}

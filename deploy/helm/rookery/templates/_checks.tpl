@@ -1,7 +1,8 @@
 {{- /* Checks the values before anything is applied. Fails with all errors, or returns the warnings, one per line.
-A value that may be in use in a working release only gets a warning, unless strictValues is set. */ -}}
+A value that may be in use in a working release only gets a warning, unless strictValues is set. "advice" has
+the warnings about valid values, which never fail. */ -}}
 {{- define "rookery.check" -}}
-{{- $found := dict "errors" list "warnings" list -}}
+{{- $found := dict "errors" list "warnings" list "advice" list -}}
 {{- $types := .Files.Get "value-types.yaml" | fromYaml -}}
 {{- include "rookery.check.value" (dict "found" $found "path" "" "value" .Values "type" $types) -}}
 {{- if not $found.errors -}}
@@ -11,10 +12,10 @@ A value that may be in use in a working release only gets a warning, unless stri
 {{- with concat $found.errors (ternary $found.warnings list (not (empty .Values.strictValues))) -}}
   {{- fail (printf "invalid values; nothing was changed:\n- %s" (join "\n- " .)) -}}
 {{- end -}}
-{{- join "\n" $found.warnings -}}
+{{- join "\n" (concat $found.warnings $found.advice) -}}
 {{- end -}}
 
-{{- /* Takes a list: the findings, "errors" or "warnings", and the parts of a message. */ -}}
+{{- /* Takes a list: the findings, "errors", "warnings" or "advice", and the parts of a message. */ -}}
 {{- define "rookery.report" -}}
 {{- $message := slice . 2 | join " " | replace "\n" " " -}}
 {{- $_ := set (first .) (index . 1) (append (get (first .) (index . 1)) $message) -}}
@@ -122,6 +123,12 @@ true inside a disabled feature, where a wrong value only gets a warning. */ -}}
     {{- $path := printf "networkPolicy.%s[%d]" $name $index -}}
     {{- include "rookery.check.value" (dict "found" $found "path" $path "value" $peer "type" (ternary $type $selector (eq (include "rookery.isPeer" $peer) "true"))) -}}
   {{- end -}}
+{{- end -}}
+{{- $api := $values.api.service -}}
+{{- $hidesClients := and (has (toString $api.type) (list "LoadBalancer" "NodePort")) (ne (toString $api.externalTrafficPolicy) "Local") -}}
+{{- if and $policy.enabled $hidesClients (contains "\"ipBlock\":" (toJson $policy.apiFrom)) -}}
+  {{- include "rookery.report" (list $found "advice" "networkPolicy.apiFrom has an ipBlock, but the policy may see the address of a machine"
+      "instead of the client's: set api.service.externalTrafficPolicy=Local") -}}
 {{- end -}}
 {{- range $name, $value := $values.settings | default dict -}}
   {{- if kindIs "map" $value -}}

@@ -22,7 +22,8 @@ spec:
   serviceName: {{ $full }}-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   minReadySeconds: 10
   {{- if $isPersistent }}
   persistentVolumeClaimRetentionPolicy:
@@ -60,6 +61,9 @@ spec:
           whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" $isVoter }}
           # Machines that accept no pods, such as a tainted control plane, do not count toward the skew.
           nodeTaintsPolicy: Honor
+          {{- if and $isVoter (gt (int .nodes.minMachines) 1) }}
+          minDomains: {{ int .nodes.minMachines }}
+          {{- end }}
           labelSelector:
             matchLabels: {{- include "rookery.selector" $root | nindent 14 }}
               app.kubernetes.io/component: {{ .component }}
@@ -109,6 +113,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+            # A stuck process cannot drain, so its preStop hook does not get the pod's whole grace period.
+            terminationGracePeriodSeconds: {{ max 1 (min 30 $grace) }}
           # Ready means that the node is a member, holds a lease and is not draining.
           {{- if $isVoter }}
           # Its queue replicas must have caught up too, so rolling updates and evictions wait for them.
