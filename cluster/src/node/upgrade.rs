@@ -15,12 +15,14 @@ use crate::node::shared::SharedNode;
 const TICK: Duration = Duration::from_secs(1);
 
 /// Records the newest format of a node that has just founded a cluster, so that the cluster never serves in format 1.
-/// Does nothing in any other cluster. After a failure, [`run`] tries again.
+/// Does nothing in any other cluster. After a failure, [`run`] tries again. Called before the leases start.
 pub(crate) async fn record_first_format(shared: &SharedNode) {
     let is_alone = shared.view.members.borrow().len() == 1;
     if is_alone && shared.machine.nodes().format() == 0 {
         let own = (shared.local_member().node_id, Some(shared.options.release.formats));
-        switch(shared, BTreeMap::from([own])).await;
+        // No other member has ever existed, and earlier processes have exited. This one needs an epoch for a lease.
+        let has_granted_leases = shared.machine.applied().own_epoch().is_some();
+        switch(shared, BTreeMap::from([own]), has_granted_leases).await;
     }
 }
 
@@ -30,14 +32,14 @@ pub(crate) async fn run(shared: Arc<SharedNode>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        switch(&shared, members(&shared)).await;
+        switch(&shared, members(&shared), true).await;
     }
 }
 
 /// Commits the newest format that all `members` can write, if it is newer than the cluster's.
-async fn switch(shared: &SharedNode, members: BTreeMap<u64, Option<Formats>>) {
+async fn switch(shared: &SharedNode, members: BTreeMap<u64, Option<Formats>>, has_granted_leases: bool) {
     let Some(format) = formats::next(shared.machine.nodes().format(), &members) else { return };
-    let set = SetFormat { format, lease: first_lease(shared, format) };
+    let set = SetFormat { format, lease: first_lease(shared, format, has_granted_leases) };
     let proposed = match &shared.membership {
         Some(membership) => {
             let expected_members = members.into_keys().collect();
@@ -57,14 +59,15 @@ async fn switch(shared: &SharedNode, members: BTreeMap<u64, Option<Formats>>) {
 
 /// The lease length to record with `format`, if the log has none yet. A new cluster gets the configured or default
 /// length, and an existing cluster keeps its current length.
-fn first_lease(shared: &SharedNode, format: u32) -> Option<SetLease> {
+fn first_lease(shared: &SharedNode, format: u32, has_granted_leases: bool) -> Option<SetLease> {
     let nodes = shared.machine.nodes();
     let configured = shared.peer_settings.as_ref().and_then(|settings| settings.lease);
     let until_now = configured.unwrap_or(LEASE_UNRECORDED);
     let is_new = nodes.format() == 0;
     let lease = if is_new { configured.unwrap_or(LEASE_OF_NEW_CLUSTERS) } else { until_now };
+    let outstanding = if has_granted_leases { until_now } else { lease };
     (format >= FORMAT_OF_LEASES && nodes.lease(until_now).changed_index == 0)
-        .then(|| SetLease { lease_ms: milliseconds(lease), outstanding_ms: milliseconds(until_now) })
+        .then(|| SetLease { lease_ms: milliseconds(lease), outstanding_ms: milliseconds(outstanding) })
 }
 
 /// The formats that each member can write, if it has reported them to this leader; empty on other nodes.

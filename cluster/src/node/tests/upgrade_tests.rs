@@ -116,6 +116,7 @@ async fn a_new_cluster_begins_with_a_short_lease_unless_another_is_configured() 
         let settings = PeerOptions { lease: configured, ..settings(listener().0, &[], None) };
         let node = start_release("a", dir.path(), settings, NEW).await;
         until("a lease is on record", || node.lease().0 == expected).await;
+        assert_eq!(node.lease(), (expected, expected), "a failover waits for no longer lease");
         node.end().await;
     }
 }
