@@ -60,13 +60,13 @@ class Mosquitto(Broker):
 
 
 class Rookery(Broker):
-    def __init__(self, stage: Stage, variant: Variant) -> None:
+    def __init__(self, stage: Stage, variant: Variant, *, long_lease: bool = True) -> None:
         settings = {"ROOKERY_NODE__MEMORY_BYTES_MAX": f"{MEMORY_LIMIT_MIB} MiB"}
         # All clients share one username.
         settings["ROOKERY_QUOTAS__RETAINED_TOPICS_PER_DEVICE_MAX"] = "100000"
         self.stage = stage
         if variant.cluster:
-            self.servers = cluster(stage, long_lease=True, settings=settings)
+            self.servers = cluster(stage, long_lease=long_lease, settings=settings)
         else:
             self.servers = [Node(stage, settings=settings).up()]
         self.ports = [node.ports["mqtt"] for node in self.servers]
