@@ -61,7 +61,7 @@ pub use interface::events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use interface::formats::{Formats, Release};
 pub use interface::group_commit::{COMMIT_INTERVAL, Urgency};
 pub use interface::health::DiskHealth;
-pub use interface::lease::{Lease, LeaseState, now_ns};
+pub use interface::lease::{Lease, LeaseState, LeaseWork, now_ns};
 pub use interface::node_names::node_name;
 pub use interface::options::{
     FoundingVeto, LEASE_OF_NEW_CLUSTERS, LEASE_RANGE, NodeOptions, PeerOptions, RemovalLoss, SharedSecret,

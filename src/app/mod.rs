@@ -407,6 +407,8 @@ fn watch(
     let (lease, gate) = (environment.lease.clone(), Arc::clone(&environment.gate));
     let fencing = fence::watch(lease, environment.shards.clone(), gate, config.cluster.fenced_drop);
     service.spawn(task::essential("fence", fencing).boxed());
+    let confirming = fence::confirm_removal(environment.lease.clone(), environment.shards.clone());
+    service.spawn(task::optional("removal confirmation", confirming).boxed());
     service.spawn(task::essential("memory", Arc::clone(&conditions.sharing).watch_memory()).boxed());
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());

@@ -92,8 +92,8 @@ pub(crate) struct EvictNode {
     /// Only shown to operators.
     #[prost(enumeration = "EvictionReason", tag = "3")]
     pub(crate) reason: i32,
-    /// The term of the leader that decided the eviction, or 0 if the node evicts itself. The command is ignored if
-    /// another leader appended it, because that leader may have renewed the node's lease.
+    /// The term of the leader that decided the eviction, or 0 if the node itself ended its lease. The command is
+    /// ignored if another leader appended it, because that leader may have renewed the node's lease.
     #[prost(uint64, tag = "4")]
     pub(crate) decided_in_term: u64,
     /// The Raft ID of the deciding leader.
@@ -117,6 +117,8 @@ pub(crate) enum EvictionReason {
     Left = 4,
     /// The process has exited, and a new one has locked the data directory.
     Restarted = 5,
+    /// The node was removed, and has confirmed that it no longer serves.
+    Removed = 6,
 }
 
 impl std::fmt::Display for EvictionReason {
@@ -128,6 +130,7 @@ impl std::fmt::Display for EvictionReason {
             EvictionReason::Stalled => "it is behind and makes no progress",
             EvictionReason::Left => "it shut down cleanly",
             EvictionReason::Restarted => "its process was restarted",
+            EvictionReason::Removed => "it was removed and has stopped serving",
         })
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::entries::command::{SetLease, SystemChange, SystemCommand};
+use crate::entries::command::{EvictNode, EvictionReason, SetLease, SystemChange, SystemCommand};
 use crate::entries::record::{LeaseRecord, NodeRecord, NodesRecord};
 use crate::interface::replica::NodeChange;
 
@@ -122,6 +122,18 @@ impl Nodes {
         self.entries.get(&node_id).is_some_and(|node| node.removed)
     }
 
+    /// The eviction of a removed node whose process has confirmed that it will never serve in `epoch` again. `None` if
+    /// the node has another epoch, which may belong to a process that still serves.
+    pub(crate) fn eviction_after_fencing(&self, node_id: u64, epoch: u64) -> Option<EvictNode> {
+        let reason = EvictionReason::Removed.into();
+        (self.epoch(node_id) == Some(epoch)).then(|| EvictNode {
+            node_id,
+            epoch,
+            reason,
+            ..EvictNode::default()
+        })
+    }
+
     /// The retired Raft IDs.
     pub(crate) fn removed(&self) -> BTreeSet<u64> {
         self.entries.values().filter(|node| node.removed).map(|node| node.node_id).collect()
@@ -174,7 +186,7 @@ impl Nodes {
             SystemChange::Remove(remove) => {
                 let node = self.entry(remove.node_id);
                 node.removed = true;
-                // A running node may still hold a lease. It gets no new one, and is evicted when the lease expires.
+                // A running node may still hold a lease. It gets no new one, and is evicted when the lease has ended.
                 (node.epoch != 0 && remove.is_dead).then(|| end(node, index))
             }
             SystemChange::SetFormat(set) => {
@@ -227,7 +239,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::entries::command::{AdmitNode, EvictNode, RegisterNode, RemoveNode, SetFormat, SettleLease};
+    use crate::entries::command::{AdmitNode, RegisterNode, RemoveNode, SetFormat, SettleLease};
 
     fn command(change: SystemChange) -> SystemCommand {
         SystemCommand { change: Some(change) }

@@ -28,6 +28,14 @@ struct Inner {
     /// The reason passed to [`Lease::hold`], while the hold lasts. Lock order: `epoch` first.
     held_for: Mutex<Option<&'static str>>,
     state: watch::Sender<LeaseState>,
+    /// Has one receiver for each [`LeaseWork`].
+    work: watch::Sender<()>,
+}
+
+/// Stands for work that has passed a lease check and may still be running. See [`Lease::track_work`].
+#[derive(Debug)]
+pub struct LeaseWork {
+    _tracked: watch::Receiver<()>,
 }
 
 /// Whether a node may serve clients.
@@ -77,6 +85,7 @@ impl Default for Lease {
                 is_over: AtomicBool::new(false),
                 held_for: Mutex::new(None),
                 state: watch::channel(state).0,
+                work: watch::channel(()).0,
             }),
         }
     }
@@ -114,7 +123,25 @@ impl Lease {
     /// Whether this process is fenced permanently.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.inner.is_over.load(Ordering::Relaxed)
+        self.inner.is_over.load(Ordering::Acquire)
+    }
+
+    /// Waits until this process is fenced permanently.
+    pub async fn until_over(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.state().wait_for(|_| self.is_over()).await;
+    }
+
+    /// Keeps a removed node from confirming that it no longer serves. Drop the result after [`Self::until_over`], once
+    /// the work that began under the lease has finished.
+    #[must_use]
+    pub fn track_work(&self) -> LeaseWork {
+        LeaseWork { _tracked: self.inner.work.subscribe() }
+    }
+
+    /// Waits until every [`LeaseWork`] is dropped.
+    pub(crate) async fn until_work_is_done(&self) {
+        self.inner.work.closed().await;
     }
 
     /// Watches the lease state. Updates may be delayed, so only [`Self::is_valid`] is authoritative.
@@ -184,8 +211,13 @@ impl Lease {
     /// Fences the node until the process restarts. Grants that arrive later are ignored.
     pub(crate) fn end_permanently(&self, reason: &str) {
         let _unchanged = self.inner.epoch.lock();
-        self.inner.is_over.store(true, Ordering::Relaxed);
+        self.inner.deadline_ns.store(0, Ordering::Release);
+        let was_over = self.inner.is_over.swap(true, Ordering::AcqRel);
         self.fence(reason);
+        if !was_over {
+            // Wakes `until_over` even if the node was already fenced for the same reason.
+            self.inner.state.send_modify(|_| ());
+        }
     }
 
     /// Records that the lease has expired, if it has.

@@ -142,6 +142,7 @@ impl Applied {
         let own = origin.and_then(|origin| nodes.epoch_of(origin.node_id, origin.incarnation));
         let reason = match own {
             Some(_) => "registered; no lease was granted yet".to_owned(),
+            None if origin.is_some_and(|origin| nodes.is_removed(origin.node_id)) => REMOVED.to_owned(),
             None => format!("evicted by the cluster at index {index}"),
         };
         self.lease.set_epoch(own, &reason);

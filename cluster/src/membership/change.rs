@@ -16,8 +16,8 @@ use rookery_proto::rookery::cluster::v1::{JoinRequest, JoinResponse, SetAddress}
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use super::MembershipContext;
 use super::rules::{ChangeRefusal, MembershipSituation, Warning, check_rename};
+use super::{MembershipContext, fencing};
 use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::command::{
     AdmitNode, CommandBatch, RemoveNode, SetFormat, SetLease, SystemChange, SystemCommand, milliseconds,
@@ -28,6 +28,7 @@ use crate::entries::raft::{LogPayload, Raft, RaftMember};
 use crate::interface::formats::{FORMAT_OF_LEASES, Formats};
 use crate::interface::node_names::{node_label, node_name};
 use crate::interface::options::{LEASE_RANGE, RemovalLoss};
+use crate::machine::applied::Applied;
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::proposer::pause::Pause;
 use crate::storage::local_member::LocalMember;
@@ -70,6 +71,7 @@ pub(crate) struct Changer {
     pub(super) raft: watch::Receiver<Option<Raft>>,
     /// The replicated node table, as of the last applied entry.
     pub(super) nodes: watch::Receiver<Arc<Nodes>>,
+    pub(super) applied: Arc<Applied>,
     pub(super) channels: Channels,
     pub(super) proposals: Pause,
     /// The lease length to use if the log records none.
@@ -92,14 +94,24 @@ impl Changer {
         let MembershipContext {
             local_member,
             raft,
-            nodes,
+            applied,
             channels,
             proposals,
             unrecorded_lease,
             release: _,
         } = context;
-        let serial = Mutex::new(());
-        Changer { local_member, raft, nodes, channels, proposals, unrecorded_lease, removal_loss, serial }
+        let (nodes, serial) = (applied.watch_nodes(), Mutex::new(()));
+        Changer {
+            local_member,
+            raft,
+            nodes,
+            applied,
+            channels,
+            proposals,
+            unrecorded_lease,
+            removal_loss,
+            serial,
+        }
     }
 
     /// This node's ID; 0 while it belongs to no cluster.
@@ -403,6 +415,7 @@ impl Changer {
     /// Removes a node with a retired ID from the Raft membership, demoting it first if it is a voter.
     async fn expel(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         let raft = &leading.raft;
+        fencing::evict_when_fenced(node_id, raft, &self.channels, &self.applied);
         if leading.situation.voters.contains(&node_id) {
             raft.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node_id])), true).await?;
             if self.final_voters(raft).await?.contains(&node_id) {

@@ -5,8 +5,8 @@
 //! with the join secret ([`proof`]).
 //!
 //! On a member, [`service`] forwards change requests to the leader, which checks the [`rules`] and performs them
-//! ([`change`], [`transfer`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds members
-//! after all addresses have changed, and [`foreign_clusters`] detects `join` addresses that belong to another cluster.
+//! ([`change`], [`transfer`], [`fencing`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds
+//! members after all addresses have changed, and [`foreign_clusters`] detects `join` addresses of another cluster.
 //! A copy of a data directory does not start while its [`original`] runs, or else [`duplicate_watch`] ends it.
 
 mod address_discovery;
@@ -15,6 +15,7 @@ mod change;
 mod controller;
 mod dial;
 mod duplicate_watch;
+mod fencing;
 pub mod foreign_clusters;
 mod introduction;
 mod obtain;
@@ -33,11 +34,11 @@ use rookery_proto::Services;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
 use tokio::sync::watch;
 
-use crate::entries::nodes::Nodes;
 use crate::entries::raft::{Raft, RaftMember};
 use crate::interface::error::ClusterStartError;
 use crate::interface::formats::Release;
 use crate::interface::options::{FoundingVeto, NodeOptions, PeerSettings};
+use crate::machine::applied::Applied;
 use crate::pki::PeerCredentials;
 use crate::proposer::pause::Pause;
 use crate::storage::local_member::LocalMember;
@@ -74,7 +75,7 @@ pub(crate) struct MembershipModule {
 pub(crate) struct MembershipContext {
     pub(crate) local_member: Arc<OnceLock<LocalMember>>,
     pub(crate) raft: watch::Receiver<Option<Raft>>,
-    pub(crate) nodes: watch::Receiver<Arc<Nodes>>,
+    pub(crate) applied: Arc<Applied>,
     pub(crate) channels: Channels,
     pub(crate) proposals: Pause,
     pub(crate) release: Release,

@@ -8,8 +8,8 @@ use rookery_proto::rookery::cluster::v1::change_request::Change;
 use rookery_proto::rookery::cluster::v1::membership_client::MembershipClient;
 use rookery_proto::rookery::cluster::v1::membership_server::{Membership, MembershipServer};
 use rookery_proto::rookery::cluster::v1::{
-    ChangeRequest, ChangeResponse, IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse,
-    LocateRequest, LocateResponse, TakeOverRequest, TakeOverResponse,
+    ChangeRequest, ChangeResponse, FenceRequest, FenceResponse, IdentifyRequest, IdentifyResponse,
+    JoinRequest, JoinResponse, LocateRequest, LocateResponse, TakeOverRequest, TakeOverResponse,
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 use super::change::{ChangeError, Changer};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::introduction::Host;
-use super::{ChangeReport, MembershipError};
+use super::{ChangeReport, MembershipError, fencing};
 use crate::interface::node_names::node_label;
 use crate::interface::peer::BoxFuture;
 use crate::transport::{Purpose, authenticated};
@@ -158,6 +158,11 @@ impl Membership for Router {
 
     async fn locate(&self, request: Request<LocateRequest>) -> Result<Response<LocateResponse>, Status> {
         self.changer.locate(authenticated(&request)?).await.map(Response::new)
+    }
+
+    async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<FenceResponse>, Status> {
+        authenticated(&request)?;
+        Ok(Response::new(fencing::stop_serving(&self.changer.applied).await))
     }
 
     async fn take_over(

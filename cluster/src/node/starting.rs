@@ -99,7 +99,7 @@ fn assemble(
         let context = membership::MembershipContext {
             local_member: Arc::clone(&local_member),
             raft: raft.subscribe(),
-            nodes: machine.watch_nodes(),
+            applied: Arc::clone(machine.applied()),
             channels: channels.clone(),
             proposals: commands.pause.clone(),
             release: options.release.clone(),

@@ -652,6 +652,34 @@ impl ::prost::Name for IdentifyResponse {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceRequest {}
+impl ::prost::Name for FenceRequest {
+    const NAME: &'static str = "FenceRequest";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.FenceRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.FenceRequest".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceResponse {
+    /// The epoch of the responding process, or 0 if it knows of none.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+}
+impl ::prost::Name for FenceResponse {
+    const NAME: &'static str = "FenceResponse";
+    const PACKAGE: &'static str = "rookery.cluster.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.cluster.v1.FenceResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.cluster.v1.FenceResponse".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LocateRequest {}
 impl ::prost::Name for LocateRequest {
     const NAME: &'static str = "LocateRequest";
@@ -1722,6 +1750,28 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("rookery.cluster.v1.Membership", "Locate"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells the receiver that its removal is committed. It responds once it has stopped serving permanently.
+        pub async fn fence(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FenceRequest>,
+        ) -> std::result::Result<tonic::Response<super::FenceResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.cluster.v1.Membership/Fence",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.cluster.v1.Membership", "Fence"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod membership_server {
@@ -1760,6 +1810,13 @@ pub mod membership_server {
     > {
         crate::server::UnaryCodec::new()
     }
+    #[inline(never)]
+    fn fence_codec() -> crate::server::UnaryCodec<
+        super::FenceRequest,
+        super::FenceResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Membership changes and leadership transfer.
     pub trait Membership: Send + Sync + 'static {
         /// Forwards a change to the leader, which alone can make it.
@@ -1790,6 +1847,11 @@ pub mod membership_server {
         ) -> impl Future<
             Output = Result<Response<super::LocateResponse>, Status>,
         > + Send;
+        /// Tells the receiver that its removal is committed. It responds once it has stopped serving permanently.
+        fn fence(
+            &self,
+            request: Request<super::FenceRequest>,
+        ) -> impl Future<Output = Result<Response<super::FenceResponse>, Status>> + Send;
     }
     pub struct MembershipServer<T> {
         service: Arc<T>,
@@ -1860,6 +1922,12 @@ pub mod membership_server {
                     call.unary(
                         locate_codec(),
                         |it, request| async move { it.locate(request).await },
+                    )
+                }
+                "/rookery.cluster.v1.Membership/Fence" => {
+                    call.unary(
+                        fence_codec(),
+                        |it, request| async move { it.fence(request).await },
                     )
                 }
                 _ => unknown_method(),

@@ -3033,8 +3033,8 @@ pub struct ListWarningsResponse {
     /// Partitions that did not respond. The warnings about their queues are missing.
     #[prost(uint32, repeated, tag = "3")]
     pub silent_partitions: ::prost::alloc::vec::Vec<u32>,
-    /// Conditions that may be intended, and so do not fail `rookery status --strict`. The only kind is
-    /// `publishes_dropped`, but later releases may add others.
+    /// Conditions that may be intended, and so do not fail `rookery status --strict`. One kind is
+    /// `publishes_dropped`. Later releases may add kinds.
     #[prost(message, repeated, tag = "10")]
     pub notices: ::prost::alloc::vec::Vec<Warning>,
 }

@@ -84,6 +84,19 @@ fn a_cluster_grows_to_five_voters_and_back_and_who_left_joins_anew() {
     });
 }
 
+#[test]
+fn removing_a_running_node_ends_its_epoch_before_its_lease() {
+    on_own_nodes(Options { learners: 1, ..Options::three(Way::of_choice()) }, |cluster| {
+        cluster.run(0, &["cluster", "set-lease", "60000"]);
+        let data_dir = cluster.data_directory(3).display().to_string();
+        cluster.run(3, &["node", "leave", "--data-dir", &data_dir]);
+        let eviction =
+            cluster.node(0).log().wait_for(|line| line.contains("was removed and has stopped serving"));
+        assert!(eviction.is_some(), "the node did not confirm its removal");
+        cluster.kill(3);
+    });
+}
+
 /// A `node leave` that is interrupted after the removal has not marked the data directory, so the node cannot rejoin.
 #[test]
 fn repeating_an_interrupted_leave_lets_the_node_join_again() {

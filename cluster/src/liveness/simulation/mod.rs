@@ -3,10 +3,11 @@
 //! The log is modelled by Raft's guarantees: there is one committed order, a leader commits only while a majority holds
 //! its vote, and a new leader inherits all committed entries and a random prefix of the uncommitted ones.
 //!
-//! Reading order: [`process`] is one simulated node, [`properties`] states what must hold.
+//! Reading order: [`process`] is one simulated node, [`removal`] removes one, [`properties`] states what must hold.
 
 mod process;
 mod properties;
+mod removal;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,6 +38,8 @@ type Logged = (Ballot, Option<SystemCommand>);
 enum Message {
     Request { to: Ballot, number: u64, request: LeaseRequest },
     Answer { to: u64, from: Ballot, number: u64, answer: LeaseResponse },
+    Fence { to: u64, from: Ballot },
+    Fenced { to: Ballot, node_id: u64, epoch: u64 },
 }
 
 /// The fault rates and delays of a run.
@@ -51,6 +54,8 @@ struct FaultRates {
     reports: u32,
     /// How often the lease is changed.
     leases: u32,
+    /// How often a leader removes a node, until one removal has committed.
+    removals: u32,
     /// How often a leader commits pending entries.
     commits: u32,
     /// In how many of 1,000 steps an admitted node proposes its registration.
@@ -155,6 +160,9 @@ impl World {
         }
         let winner = running[self.rng.random_range(0..running.len())];
         let node_id = self.processes[winner].node_id;
+        if self.nodes(self.committed.len()).is_removed(node_id) {
+            return;
+        }
         let mut voters = running;
         while voters.len() > self.processes.len() / 2 + 1 {
             let place = self.rng.random_range(0..voters.len());
@@ -229,6 +237,7 @@ impl World {
         if self.refreshed(index).is_none() {
             return;
         }
+        self.remove_at_random(index);
         let leases = self.faults.leases;
         let changed = self.chance(leases).then(|| self.rng.random_range(1_500..=5_000));
         let local = self.processes[index].clock(self.now);
@@ -331,6 +340,9 @@ impl World {
             let changed = command.as_ref().and_then(|command| nodes.apply(place, command));
             if let Some(crate::interface::replica::NodeChange::Evicted { node_id, epoch }) = changed {
                 self.check_evicted(node_id, epoch);
+            }
+            if let Some(SystemCommand { change: Some(SystemChange::Remove(removed)) }) = &command {
+                self.send(Message::Fence { to: removed.node_id, from: ballot }, false);
             }
             self.committed.push((author, command));
         }
@@ -441,8 +453,8 @@ impl World {
         self.messages = later;
         for (at, message) in due {
             let receiver = match &message {
-                Message::Request { to, .. } => to.1,
-                Message::Answer { to, .. } => *to,
+                Message::Request { to, .. } | Message::Fenced { to, .. } => to.1,
+                Message::Answer { to, .. } | Message::Fence { to, .. } => *to,
             };
             let process = &self.processes[receiver as usize - 1];
             if !process.is_up {
@@ -454,6 +466,8 @@ impl World {
             }
             match message {
                 Message::Request { to, number, request } => self.answer(to, number, request),
+                Message::Fence { to, from } => self.fence(to, from),
+                Message::Fenced { to, node_id, epoch } => self.evict_fenced(to, node_id, epoch),
                 Message::Answer { from, number, answer, .. } => {
                     self.handle_response(receiver as usize - 1, from, number, &answer);
                 }
@@ -471,6 +485,9 @@ impl World {
         }
         let local = self.processes[index].clock(self.now);
         let sender = request.node_id;
+        if self.nodes_of_leader(index).is_some_and(|nodes| nodes.is_removed(sender)) {
+            return;
+        }
         let leading = self.processes[index].leading.as_mut().unwrap();
         let answer = leading.grants.renew(request, local);
         self.send(Message::Answer { to: sender, from: to, number, answer }, sender == to.1);
@@ -490,6 +507,7 @@ impl World {
             process.echo_at = process.clock(now);
         }
         match answer.granted {
+            Ok(_) if process.is_fenced => {}
             Ok(valid) => {
                 process.lease_until = process.lease_until.max(sent + valid);
                 let until = process.lease_until - process.clock_offset;

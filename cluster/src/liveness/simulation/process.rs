@@ -27,6 +27,8 @@ pub(super) struct Process {
     pub(super) applied: usize,
     pub(super) lease_until: u64,
     pub(super) lease_epoch: u64,
+    /// Whether this process was told of its removal, and so ignores later grants.
+    pub(super) is_fenced: bool,
     pub(super) echo: Option<(Ballot, u64)>,
     pub(super) echo_at: u64,
     /// The latest of: the arrival of the last echoed timestamp, the end of an earlier leadership, and the process
@@ -61,6 +63,7 @@ impl Process {
             applied: 0,
             lease_until: 0,
             lease_epoch: 0,
+            is_fenced: false,
             echo: None,
             echo_at: 0,
             proved_at: 0,
@@ -89,7 +92,7 @@ impl Process {
         self.is_up = false;
         (self.lease_until, self.lease_epoch) = (0, 0);
         (self.echo, self.relinquished, self.waiting) = (None, None, None);
-        self.may_register = false;
+        (self.may_register, self.is_fenced) = (false, false);
     }
 
     /// A leader that comes back while no other node was elected continues in its term, with the log on its disk.

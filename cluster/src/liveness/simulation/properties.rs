@@ -5,7 +5,7 @@ use proptest::{prop_assert, prop_assert_eq, proptest};
 
 use super::{FaultRates, LEASE, MS, STEP, World};
 
-const NO_FAULTS: FaultRates = FaultRates {
+pub(super) const NO_FAULTS: FaultRates = FaultRates {
     delay_max: 0,
     lost: 0,
     crashes: 0,
@@ -13,6 +13,7 @@ const NO_FAULTS: FaultRates = FaultRates {
     elections: 0,
     reports: 0,
     leases: 0,
+    removals: 0,
     commits: 300,
     // Admitted nodes register immediately, because a random delay can exceed any deadline.
     // The backoff of `FlapDamping` is not simulated.
@@ -33,10 +34,13 @@ proptest! {
         elections in 0_u32..3,
         reports in 0_u32..20,
         leases in 0_u32..10,
+        removals in 0_u32..2,
         commits in 3_u32..200,
     ) {
         let delay_max = delay_ms * MS;
-        let faults = FaultRates { delay_max, lost, crashes, pauses, elections, reports, leases, commits, registrations: 50 };
+        let faults = FaultRates {
+            delay_max, lost, crashes, pauses, elections, reports, leases, removals, commits, registrations: 50,
+        };
         let mut world = World::new(seed, if is_large { 5 } else { 3 }, faults);
         world.run(90_000 * MS);
         prop_assert!(world.fault.is_none(), "{}", world.fault.unwrap());

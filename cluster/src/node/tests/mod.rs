@@ -13,6 +13,7 @@ mod liveness_tests;
 mod membership_tests;
 mod proxies;
 mod read_tests;
+mod removal_tests;
 mod snapshot_tests;
 mod testbed;
 mod upgrade_tests;

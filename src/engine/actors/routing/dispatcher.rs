@@ -109,6 +109,13 @@ impl Dispatcher {
         links.iter().for_each(|cache| cache.lock().maintain(limits, clock::uptime_s()));
     }
 
+    /// An estimate of the memory that the route caches of all shards and links hold.
+    pub fn route_bytes(&self) -> u64 {
+        let of_shards: u64 = self.shards.iter().map(|shard| shard.route_bytes.get()).sum();
+        let of_links: usize = self.link_caches.all().iter().map(|cache| cache.lock().bytes()).sum();
+        of_shards + of_links as u64
+    }
+
     /// Proposes a message that is to be stored for its topic. `done` is called, on any thread, when the message is
     /// stored and on its way to its subscribers, or with the reason why it cannot be stored; perhaps before this
     /// function returns.

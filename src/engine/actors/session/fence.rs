@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
+use tokio::sync::oneshot;
+
 use crate::actors::close::CloseReason;
 use crate::actors::session::gate::ConnectGate;
-use crate::actors::shard::{Control, Shards};
+use crate::actors::shard::{Control, ShardHandle, Shards};
 use crate::clock;
 use crate::store::{Lease, LeaseState};
 
@@ -43,6 +46,24 @@ pub async fn watch(lease: Lease, shards: Shards, gate: Arc<ConnectGate>, drop_af
             }
         }
         gate.set_cut_off(fence.has_dropped);
+    }
+}
+
+/// Lets a removed node confirm that it no longer serves, once every shard has finished the reads and writes that had
+/// passed their lease check. Call this before the node accepts clients.
+pub fn confirm_removal(lease: Lease, shards: Shards) -> impl Future<Output = ()> {
+    let work = lease.track_work();
+    async move {
+        lease.until_over().await;
+        let ping = |shard: &Arc<ShardHandle>| {
+            let (reply, replied) = oneshot::channel();
+            shard.control(Control::Ping(reply));
+            replied
+        };
+        // An error means that the shard has stopped, which is as good as a reply.
+        let replies = join_all(shards.iter().map(ping));
+        replies.await;
+        drop(work);
     }
 }
 

@@ -182,12 +182,19 @@ fn apply(shard: &mut ShardState, control: Control) {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.meters(slots));
         }
+        Control::Ping(reply) => {
+            // The requester may have stopped waiting.
+            let _ = reply.send(());
+        }
         Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
         Control::Memory(memory, budget) => {
             shard.fit_into_memory(memory);
             shard.spend_read_budget(memory, budget);
         }
-        Control::RouteLimits(limits) => shard.routes.maintain(limits, crate::clock::uptime_s()),
+        Control::RouteLimits(limits) => {
+            shard.routes.maintain(limits, crate::clock::uptime_s());
+            shard.handle().route_bytes.set(shard.routes.bytes() as u64);
+        }
         Control::Backlogs(count, reply) => {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.largest_backlogs(count));

@@ -11,7 +11,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::counters::ShardCounters;
+use super::counters::{Counter, ShardCounters};
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
 use super::meter::MeterPage;
 use super::pause::PauseReason;
@@ -227,6 +227,8 @@ pub enum Control {
     Backlogs(usize, oneshot::Sender<Vec<(OutboxSlot, Inspection)>>),
     /// Requests the traffic of the connections in a range of slots.
     Meters(Range<u32>, oneshot::Sender<MeterPage>),
+    /// Requests a reply, which proves that the thread has finished the turn that it was in.
+    Ping(oneshot::Sender<()>),
     /// Start tracing the connection.
     Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
     /// The node has measured its memory, and renewed its read budget.
@@ -319,6 +321,8 @@ pub struct ShardHandle {
     /// Whether the shard needs to know what other nodes have acknowledged.
     waits_for_nodes: AtomicBool,
     pub counters: ShardCounters,
+    /// The size of the shard's route cache at the last [`Control::RouteLimits`].
+    pub route_bytes: Counter,
     /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
     pub delivery_times: Histogram,
     /// Latency from shipping QoS 1 messages to another node until it acknowledges them; sampled.

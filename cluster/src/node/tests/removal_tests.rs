@@ -1,0 +1,36 @@
+//! Tests when the epoch of a removed node ends.
+
+use super::membership_tests::{Peer, listener, settings, start_release, until};
+use super::*;
+use crate::interface::formats::Formats;
+use crate::interface::options::{LEASE_RANGE, PeerOptions};
+
+/// Starts a node whose lease outlasts the timeout of [`until`], so that only a confirmation ends its epoch in time.
+async fn start_serving(name: &str, dir: &std::path::Path, join: &[String]) -> Peer {
+    let settings = PeerOptions { lease: Some(*LEASE_RANGE.end()), ..settings(listener().0, join, None) };
+    let peer = start_release(name, dir, settings, Formats::new(1, 2)).await;
+    until("the node serves", || peer.node.lease().is_valid()).await;
+    peer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_epoch_of_a_removed_node_ends_once_its_work_is_done() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let leader = start_serving("a", dirs[0].path(), &[]).await;
+    let removed =
+        start_serving("b", dirs[1].path(), &[leader.node.peer_address().unwrap().to_string()]).await;
+    let (node_id, lease) = (removed.id(), removed.node.lease());
+    let has_epoch = || leader.node.shared.machine.nodes().epoch(node_id).is_some();
+    let work = lease.track_work();
+
+    leader.node.remove(node_id).await.unwrap();
+    until("the removed node is fenced", || lease.is_over()).await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert!(!lease.is_valid());
+    assert!(has_epoch(), "work that began under the lease is still running");
+
+    drop(work);
+    until("the epoch ends", || !has_epoch()).await;
+    removed.end().await;
+    leader.end().await;
+}
