@@ -5,8 +5,8 @@ use std::sync::Arc;
 use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_outputs::Outputs;
 use rookery_outputs::backlog::OutputBacklogs;
+use rookery_outputs::{Outputs, ignored_names};
 use rookery_proto::rookery::node::v1::{AskOutputs, OutputReports, answer, output_reports, question};
 use rookery_proto::rookery::outputs::v1 as pb;
 
@@ -44,8 +44,14 @@ pub struct OutputStatuses {
 
 impl OutputStatuses {
     /// Queries partitions and nodes concurrently, so that their timeouts overlap.
-    pub async fn of(outputs: &Outputs, operators: &dyn Operators, selected: &[Arc<Output>]) -> Self {
-        let question = question::Question::Outputs(AskOutputs {});
+    pub async fn of(
+        outputs: &Outputs,
+        operators: &dyn Operators,
+        selected: &[Arc<Output>],
+        ignored_names_of: Option<&Output>,
+    ) -> Self {
+        let ignored_names_of = ignored_names_of.map(|output| output.id.0);
+        let question = question::Question::Outputs(AskOutputs { ignored_names_of });
         let (backlogs, parts) =
             tokio::join!(outputs.backlogs(selected), NodeOutputReports::ask(operators, &question));
         Self { backlogs, parts }
@@ -95,6 +101,8 @@ impl OutputStatuses {
             dead_letter_drops: drops_by_reason(dead_letter_totals),
             problem: problem.unwrap_or_default(),
             topic_warnings: Vec::new(),
+            setting_warnings: Vec::new(),
+            ignored_names: ignored_names::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             complaints: complaints.into_iter().flatten().collect(),
             silent_partitions: self.backlogs.silent_partitions.iter().copied().map(u32::from).collect(),
             silent_nodes: self.parts.0.silent_nodes.clone(),

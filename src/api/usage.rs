@@ -61,14 +61,8 @@ impl ResourceUsage {
     }
 
     fn of_queues(catalog: &Catalog, nodes: &[(String, NodeUsage)]) -> Self {
-        let mut ledger = UsageLedger::default();
-        for (id, bytes) in nodes.iter().flat_map(|(_, node)| &node.queue_bytes) {
-            if let Some(owner) = catalog.principal(id)
-                && let Some(folder) = catalog.folder_of(&owner)
-            {
-                ledger.add(folder, &owner.space(), *bytes);
-            }
-        }
+        let backlogs = nodes.iter().flat_map(|(_, node)| &node.queue_bytes);
+        let ledger = queue_ledger(catalog, backlogs.map(|(id, bytes)| (id, *bytes)));
         let room = nodes.iter().filter_map(|(_, node)| node.disk_room_bytes).min();
         let on_disk = nodes.iter().map(|(_, node)| node.disk_used_bytes).max().unwrap_or_default();
         let for_compaction = nodes.iter().map(|(_, node)| node.compaction_bytes).max().unwrap_or_default();
@@ -80,6 +74,17 @@ impl ResourceUsage {
             density: (on_disk as f64 / ledger.total().max(1) as f64).min(1.0),
             ledger,
         }
+    }
+
+    /// The use of queues without the backlogs of outputs that publish into their own space.
+    #[must_use]
+    pub fn without_local_outputs(&self, catalog: &Catalog, nodes: &[(String, NodeUsage)]) -> Self {
+        let backlogs = nodes.iter().flat_map(|(_, node)| {
+            node.queue_bytes.iter().map(|(id, bytes)| {
+                (id, bytes.saturating_sub(node.local_output_bytes.get(id).copied().unwrap_or_default()))
+            })
+        });
+        Self { ledger: queue_ledger(catalog, backlogs), ..*self }
     }
 
     /// Adds up every resource, in the order of [`SharedResource::ALL`].
@@ -102,6 +107,19 @@ impl ResourceUsage {
         reserve > 0
             && limit.saturating_sub(self.ledger.total()) <= reserve + reserve.div_ceil(FAIR_SHARE_MARGIN)
     }
+}
+
+/// Adds up backlogs, each given with the ID of its registry or broker.
+fn queue_ledger<'a>(catalog: &Catalog, backlogs: impl Iterator<Item = (&'a String, u64)>) -> UsageLedger {
+    let mut ledger = UsageLedger::default();
+    for (id, bytes) in backlogs {
+        if let Some(owner) = catalog.principal(id)
+            && let Some(folder) = catalog.folder_of(&owner)
+        {
+            ledger.add(folder, &owner.space(), bytes);
+        }
+    }
+    ledger
 }
 
 /// The folders that have a registry, a broker or a quota.

@@ -6,12 +6,14 @@ use super::language::Language;
 pub const fn advice_before_first_report(language: Language) -> &'static str {
     match language {
         Language::English => {
-            "If the device is behind a gateway, no report has arrived yet: check one of the gateway's messages with \
-             `rookery output preview`. Otherwise, add a password or certificate."
+            "If the device is behind a gateway, no report has arrived yet: look for ignored names in `rookery output \
+             get`, or check one of the gateway's messages with `rookery output preview`. Otherwise, add a \
+             password or certificate."
         }
         Language::Russian => {
-            "Если устройство работает через шлюз, его данные ещё не поступали: проверьте сообщение шлюза командой \
-             `rookery output preview`. Иначе добавьте пароль или сертификат."
+            "Если устройство работает через шлюз, его данные ещё не поступали: посмотрите пропущенные имена в \
+             `rookery output get` или проверьте сообщение шлюза командой `rookery output preview`. Иначе \
+             добавьте пароль или сертификат."
         }
     }
 }

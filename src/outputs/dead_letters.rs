@@ -8,17 +8,19 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use rookery_egress::error::InvalidKey;
-use rookery_engine::actors::publisher::{self, ExternalMessage, PublisherError, SubmittedPublish};
+use rookery_engine::actors::publisher::{
+    self, ExternalMessage, PublisherError, SubmitOptions, SubmittedPublish,
+};
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::catalog::{Catalog, Limit, Rejection};
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand, Transfer};
 use rookery_engine::domain::queue::envelope::DeadLetterCause;
 use rookery_engine::domain::queue::{QueueAddress, QueuePosition, QueuedMessage};
 use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::store::StoreError;
 use rookery_engine::store::queues::{QueueError, QueueRead};
-use rookery_engine::store::{StoreError, Urgency};
 use tokio::time::timeout;
 
 use crate::error::OutputError;
@@ -88,7 +90,7 @@ pub(crate) async fn publish(
     let QueuedMessage { topic, payload, properties, retain, .. } = message.clone();
     let topic = String::from_utf8_lossy(&topic);
     let message = ExternalMessage { topic: &topic, payload, properties, qos: QoS::AtLeastOnce, retain };
-    submit(host, &space.owner(), message, Urgency::Immediate).await?.finish(&host.environment).await?;
+    submit(host, &space.owner(), message, SubmitOptions::default()).await?.finish(&host.environment).await?;
     Ok(())
 }
 
@@ -97,7 +99,7 @@ pub(crate) async fn submit(
     host: &OutputHost,
     principal: &Principal,
     message: ExternalMessage<'_>,
-    urgency: Urgency,
+    options: SubmitOptions,
 ) -> Result<SubmittedPublish, NotPublished> {
     let environment = &host.environment;
     if environment.catalog.read(|catalog| catalog.admits(&principal.space().owner())).is_err() {
@@ -109,13 +111,15 @@ pub(crate) async fn submit(
     {
         return Err(NotPublished::Refused("the message is larger than this server's limit".to_owned()));
     }
-    Ok(publisher::submit(environment, principal, message, urgency).await?)
+    Ok(publisher::submit(environment, principal, message, options).await?)
 }
 
 impl From<PublisherError> for NotPublished {
     fn from(error: PublisherError) -> Self {
         match error {
-            PublisherError::Refused(_) | PublisherError::NotStored(StoreError::Rejected(_))
+            PublisherError::Refused(_)
+            | PublisherError::NotCustom
+            | PublisherError::NotStored(StoreError::Rejected(_))
                 if !is_passing(&error) =>
             {
                 Self::Refused(error.to_string())
@@ -126,14 +130,16 @@ impl From<PublisherError> for NotPublished {
 }
 
 fn is_passing(error: &PublisherError) -> bool {
-    use rookery_engine::domain::catalog::{Limit, Rejection};
     use rookery_engine::domain::fairness::SharedResource::QueueBytes;
     let PublisherError::NotStored(StoreError::Rejected(rejection)) = error else { return false };
     match rejection {
         Rejection::TooMany { limit, .. } => {
             matches!(limit, Limit::Memory | Limit::FairShare(QueueBytes) | Limit::FolderQuota(QueueBytes))
         }
-        _ => matches!(rejection, Rejection::SpoolFull | Rejection::PartMissing),
+        _ => matches!(
+            rejection,
+            Rejection::SpoolFull | Rejection::PartMissing | Rejection::OtherVersion { .. }
+        ),
     }
 }
 

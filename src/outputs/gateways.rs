@@ -85,7 +85,7 @@ impl GatewayBinding {
             }
         };
         let invalid = record.error.clone().map(ChildObstacle::Invalid);
-        let Some(name) = record.child_name() else { return Err(invalid.unwrap_or(ChildObstacle::NoName)) };
+        let Some(name) = record.destination() else { return Err(invalid.unwrap_or(ChildObstacle::NoName)) };
         let child: &Device = catalog.device_by_name(registry, name).ok_or(ChildObstacle::UnknownChild)?;
         if child.device_type.is_application() {
             return Err(ChildObstacle::Application);

@@ -10,6 +10,7 @@ use rookery_engine::domain::output::Output;
 use tokio::sync::watch;
 
 use crate::LOG_TARGET;
+use crate::ignored_names::IgnoredNames;
 
 /// The counters run from the start of the node, and survive changes to the output.
 #[derive(Debug, Default)]
@@ -22,6 +23,7 @@ pub struct OutputHealth {
     pub ignored: AtomicU64,
     /// Records that the target has ignored, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
+    pub(crate) ignored_names: IgnoredNames,
     /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.
     pub discarded: AtomicU64,
     /// Messages that gave no record.

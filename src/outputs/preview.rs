@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_egress::error::InvalidKey;
+use rookery_engine::actors::publisher::PublisherError;
 use rookery_engine::clock;
 use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
 use rookery_engine::domain::catalog::Catalog;
@@ -12,18 +13,19 @@ use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
-use rookery_engine::domain::resolve;
+use rookery_engine::domain::resolve::{self, PublishRefusal};
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::validate_topic_name;
 use rookery_proto::rookery::outputs::v1::{PreviewChild, PreviewResponse};
 use serde_json::Value as Json;
 
 use crate::definition::Definition;
+use crate::definition::child::ChildKeys;
 use crate::definition::secret_url::fill_origin;
 use crate::definition::split::take_secrets;
 use crate::definition::target::TargetKeys;
 use crate::gateways::ChildObstacle;
-use crate::record::Renderer;
+use crate::record::{OutputRecord, Renderer};
 
 /// How many previews a node computes at once; further ones wait. Each can use a whole budget.
 pub(crate) const PREVIEWS_MAX: usize = 2;
@@ -76,17 +78,18 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
     let message =
         message.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), device.as_ref());
     let message = QueuedMessage { retain: retained, ..message.with_client_id(&client_id) };
-    Ok(render(catalog, definition, space, &message))
+    let setting_warnings =
+        definition.republish_warnings(catalog, &space).iter().map(ToString::to_string).collect();
+    Ok(PreviewResponse { setting_warnings, ..render(catalog, definition, &space, &message) })
 }
 
 fn render(
     catalog: &Catalog,
     definition: Definition,
-    space: SpaceId,
+    space: &SpaceId,
     message: &QueuedMessage,
 ) -> PreviewResponse {
-    let registry = RegistryId::new(space.as_str());
-    let renderer = Renderer::new(Arc::new(definition), space, String::new());
+    let renderer = Renderer::new(Arc::new(definition), space.clone(), String::new());
     let made = match renderer.render(message, catalog) {
         Ok(made) => made,
         Err(error) => return PreviewResponse { error: error.to_string(), ..PreviewResponse::default() },
@@ -97,24 +100,54 @@ fn render(
         ..PreviewResponse::default()
     };
     for record in &made.records {
-        if let TargetKeys::Child(child) = &renderer.definition.target {
-            let ignored = match child.via.child_of(catalog, &registry, message, record) {
-                Ok(_) => String::new(),
-                Err(ChildObstacle::Invalid(error)) => {
-                    if response.error.is_empty() {
-                        response.error = record.describe_error(&error);
-                    }
-                    continue;
-                }
-                Err(obstacle) => obstacle.to_string(),
-            };
-            response
-                .children
-                .push(PreviewChild { name: record.child_name().unwrap_or_default().to_owned(), ignored });
+        let checked = match &renderer.definition.target {
+            TargetKeys::Child(keys) => child(catalog, space, keys, message, record)
+                .map(|child| response.children.push(child))
+                .map_err(|error| record.child_error(&error)),
+            TargetKeys::Republish(_) => {
+                republished_topic(catalog, space, record).map(|topic| response.topics.push(topic))
+            }
+            _ => Ok(()),
+        };
+        match checked {
+            Ok(()) => response.records.push(String::from_utf8_lossy(&record.body).into_owned()),
+            Err(error) if response.error.is_empty() => response.error = error,
+            Err(_) => {}
         }
-        response.records.push(String::from_utf8_lossy(&record.body).into_owned());
     }
     response
+}
+
+/// The child of a record, or the error for its dead letter.
+fn child(
+    catalog: &Catalog,
+    space: &SpaceId,
+    keys: &ChildKeys,
+    message: &QueuedMessage,
+    record: &OutputRecord,
+) -> Result<PreviewChild, String> {
+    let ignored = match keys.via.child_of(catalog, &RegistryId::new(space.as_str()), message, record) {
+        Ok(_) if keys.merge => record.patch().map(|_| String::new())?,
+        Ok(_) => String::new(),
+        Err(ChildObstacle::Invalid(error)) => return Err(error),
+        Err(obstacle) => obstacle.to_string(),
+    };
+    Ok(PreviewChild { name: record.destination().unwrap_or_default().to_owned(), ignored })
+}
+
+/// The topic of a record, or the error for its dead letter.
+fn republished_topic(catalog: &Catalog, space: &SpaceId, record: &OutputRecord) -> Result<String, String> {
+    if let Some(error) = &record.error {
+        return Err(error.clone());
+    }
+    let topic = record.destination().unwrap_or_default();
+    match resolve::canonical(&space.owner(), topic, catalog) {
+        Ok(resolved) if resolved.is_custom() => Ok(topic.to_owned()),
+        Ok(_) => Err(record.topic_error(PublisherError::NotCustom)),
+        // The registry's first rule may be in a fleet file that has not been applied yet, so this is only a warning.
+        Err(PublishRefusal::UnknownName) if !topic.starts_with('$') => Ok(topic.to_owned()),
+        Err(refusal) => Err(record.topic_error(refusal)),
+    }
 }
 
 /// The device with this name or ID. `None` if no publisher is given, or it is the registry or broker itself.

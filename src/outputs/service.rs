@@ -24,6 +24,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::backlog::OutputBacklogs;
 use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
+use crate::definition::Definition;
+use crate::definition::local::LocalTargetKind;
 use crate::error::OutputError;
 use crate::expression::STACK_BYTES;
 use crate::health::OutputHealth;
@@ -152,6 +154,19 @@ impl Outputs {
         Ok(self.host.egress.change(command).await?)
     }
 
+    /// The warnings about a stored output with the target `republish`.
+    pub async fn setting_warnings(&self, output: Arc<Output>) -> Vec<String> {
+        if LocalTargetKind::of(&output) != Some(LocalTargetKind::Republish) {
+            return Vec::new();
+        }
+        let catalog = self.host.environment.catalog.view();
+        let warnings = self.aside(async move {
+            let definition = Definition::of_stored(&output.definition, &output.space);
+            definition.map(|it| it.republish_warnings(&catalog, &output.space)).unwrap_or_default()
+        });
+        warnings.await.unwrap_or_default().iter().map(ToString::to_string).collect()
+    }
+
     /// The backlogs of these outputs.
     pub async fn backlogs(&self, outputs: &[Arc<Output>]) -> OutputBacklogs {
         let environment = &self.host.environment;
@@ -241,8 +256,8 @@ impl Outputs {
         self.health.lock().iter().map(|(id, health)| (*id, Arc::clone(health))).collect()
     }
 
-    /// Like [`Self::health`], as a response for another node.
-    pub fn reports(&self) -> OutputReports {
+    /// Like [`Self::health`], as a response for another node. Only one report has ignored names, which bounds the size.
+    pub fn reports(&self, ignored_names_of: Option<u64>) -> OutputReports {
         let report = |(id, health): (QueueId, Arc<OutputHealth>)| {
             let (failure, failing) = health.failing();
             let (problem, answer) = failure.map(|it| (it.problem, it.answer)).unwrap_or_default();
@@ -253,6 +268,11 @@ impl Outputs {
                 ignored: health.ignored.load(Ordering::Relaxed),
                 ignored_rows: health.ignored_rows.load(Ordering::Relaxed),
                 discarded: health.discarded.load(Ordering::Relaxed),
+                ignored_names: if ignored_names_of == Some(id.0) {
+                    health.ignored_names.list()
+                } else {
+                    Vec::new()
+                },
                 failing: failing as u64,
                 problem,
                 answer,
@@ -263,7 +283,7 @@ impl Outputs {
 
     /// Turns the output's failing messages on this node into dead letters. Returns the reports from before the skip.
     pub fn skip(&self, id: QueueId) -> OutputReports {
-        let before = self.reports();
+        let before = self.reports(None);
         self.health.lock().get(&id).into_iter().for_each(|health| health.skips.send_replace(()));
         before
     }

@@ -1454,6 +1454,11 @@ pub struct ExportRequest {
     /// Omits passwords, which are otherwise exported as hashes.
     #[prost(bool, tag = "2")]
     pub without_passwords: bool,
+    /// The newest data format whose settings the client knows. An output with newer settings is exported with an invalid
+    /// `format`, so that it cannot be applied without them. 0 means all formats, or 8 if the user agent is tonic, which
+    /// earlier CLIs use and which drops unknown fields.
+    #[prost(uint32, tag = "3")]
+    pub known_format: u32,
 }
 impl ::prost::Name for ExportRequest {
     const NAME: &'static str = "ExportRequest";

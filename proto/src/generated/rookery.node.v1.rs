@@ -149,6 +149,12 @@ pub struct NodeUsage {
     /// The backlog in the partitions that the node leads, by the ID of its registry or broker.
     #[prost(map = "string, uint64", tag = "1")]
     pub queue_bytes: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// The part of `queue_bytes` that is queued for outputs with the target `child` or `republish`.
+    #[prost(map = "string, uint64", tag = "20")]
+    pub local_output_bytes: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// How many more bytes a majority can store in each partition. Absent if unknown.
     #[prost(uint64, optional, tag = "2")]
     pub disk_room_bytes: ::core::option::Option<u64>,
@@ -625,7 +631,11 @@ impl ::prost::Name for Backlog {
 }
 /// Requests the status of all outputs on the node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AskOutputs {}
+pub struct AskOutputs {
+    /// The ID of the output whose report includes `ignored_names`.
+    #[prost(fixed64, optional, tag = "1")]
+    pub ignored_names_of: ::core::option::Option<u64>,
+}
 impl ::prost::Name for AskOutputs {
     const NAME: &'static str = "AskOutputs";
     const PACKAGE: &'static str = "rookery.node.v1";
@@ -645,7 +655,7 @@ pub struct OutputReports {
 /// Nested message and enum types in `OutputReports`.
 pub mod output_reports {
     /// The status of one output.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Report {
         #[prost(fixed64, tag = "1")]
         pub id: u64,
@@ -668,6 +678,10 @@ pub mod output_reports {
         pub ignored_rows: u64,
         #[prost(uint64, tag = "9")]
         pub discarded: u64,
+        #[prost(message, repeated, tag = "10")]
+        pub ignored_names: ::prost::alloc::vec::Vec<
+            super::super::super::outputs::v1::IgnoredName,
+        >,
     }
     impl ::prost::Name for Report {
         const NAME: &'static str = "Report";

@@ -62,7 +62,7 @@ pub struct Output {
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "33")]
     pub status: ::core::option::Option<OutputStatus>,
-    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24, 25")]
+    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24, 25, 26")]
     pub target: ::core::option::Option<output::Target>,
 }
 /// Nested message and enum types in `Output`.
@@ -370,7 +370,8 @@ pub mod output {
             "type.googleapis.com/rookery.outputs.v1.Output.Mqtt".into()
         }
     }
-    /// Devices behind a gateway. Each record is published as the device that it describes. All fields are required.
+    /// Devices behind a gateway. Each record is published as the device that it describes. `name`, `topic` and `via` are
+    /// required.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Child {
@@ -384,6 +385,16 @@ pub mod output {
         /// the publisher. `backend` lets the registry report for any device.
         #[prost(string, tag = "3")]
         pub via: ::prost::alloc::string::String,
+        /// Applies each record to the child's state as a JSON merge patch, instead of replacing the state.
+        #[prost(bool, tag = "4")]
+        pub merge: bool,
+        /// An expression that gives the payload, instead of `fields`. A string or bytes is published as it is, and any other
+        /// value as JSON. Null skips the record.
+        #[prost(string, tag = "5")]
+        pub payload: ::prost::alloc::string::String,
+        /// Adds the user properties `rookery-source-time` and `rookery-source-id`, which identify the gateway's report.
+        #[prost(bool, tag = "6")]
+        pub source_properties: bool,
     }
     impl ::prost::Name for Child {
         const NAME: &'static str = "Child";
@@ -393,6 +404,29 @@ pub mod output {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.outputs.v1.Output.Child".into()
+        }
+    }
+    /// A custom topic of the same registry or broker.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Republish {
+        /// A required expression that gives the topic. Null skips the record.
+        #[prost(string, tag = "1")]
+        pub topic: ::prost::alloc::string::String,
+        /// As in `Child`.
+        #[prost(string, tag = "2")]
+        pub payload: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub retain: bool,
+    }
+    impl ::prost::Name for Republish {
+        const NAME: &'static str = "Republish";
+        const PACKAGE: &'static str = "rookery.outputs.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.outputs.v1.Output.Republish".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.outputs.v1.Output.Republish".into()
         }
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
@@ -410,6 +444,8 @@ pub mod output {
         Mqtt(Mqtt),
         #[prost(message, tag = "25")]
         Child(Child),
+        #[prost(message, tag = "26")]
+        Republish(Republish),
     }
 }
 impl ::prost::Name for Output {
@@ -490,6 +526,13 @@ pub struct OutputStatus {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The last 10 names that the target `child` has ignored, newest first. The names come from payloads, so they require
+    /// the READER role. `List` omits this field and the next.
+    #[prost(message, repeated, tag = "21")]
+    pub ignored_names: ::prost::alloc::vec::Vec<IgnoredName>,
+    /// Risky or ineffective settings of the target `republish`, each as `SETTING: WARNING`.
+    #[prost(string, repeated, tag = "22")]
+    pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for OutputStatus {
     const NAME: &'static str = "OutputStatus";
@@ -499,6 +542,31 @@ impl ::prost::Name for OutputStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.outputs.v1.OutputStatus".into()
+    }
+}
+/// A name for which a gateway's record was not published.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IgnoredName {
+    /// At most the first 128 bytes.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The ID of the gateway; empty for the registry.
+    #[prost(string, tag = "3")]
+    pub publisher_id: ::prost::alloc::string::String,
+    /// When the name was last ignored.
+    #[prost(message, optional, tag = "4")]
+    pub time: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for IgnoredName {
+    const NAME: &'static str = "IgnoredName";
+    const PACKAGE: &'static str = "rookery.outputs.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.outputs.v1.IgnoredName".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.outputs.v1.IgnoredName".into()
     }
 }
 /// Names an output.
@@ -664,6 +732,12 @@ pub struct PreviewResponse {
     /// For the target `child`, one entry for each of `records`.
     #[prost(message, repeated, tag = "5")]
     pub children: ::prost::alloc::vec::Vec<PreviewChild>,
+    /// For the target `republish`, the topic of each of `records`.
+    #[prost(string, repeated, tag = "6")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in `OutputStatus`.
+    #[prost(string, repeated, tag = "7")]
+    pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for PreviewResponse {
     const NAME: &'static str = "PreviewResponse";

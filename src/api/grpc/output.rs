@@ -48,11 +48,18 @@ impl OutputApi {
         })
     }
 
-    async fn with_status(&self, call: &Call, outputs: &[Arc<Output>]) -> Vec<pb::Output> {
+    async fn with_status(
+        &self,
+        call: &Call,
+        outputs: &[Arc<Output>],
+        ignored_names_of: Option<&Output>,
+    ) -> Vec<pb::Output> {
         if outputs.is_empty() {
             return Vec::new();
         }
-        let statuses = OutputStatuses::of(&self.backend.outputs, &*self.backend.operators, outputs).await;
+        let statuses =
+            OutputStatuses::of(&self.backend.outputs, &*self.backend.operators, outputs, ignored_names_of)
+                .await;
         let catalog = self.backend.catalog.view();
         let shown = |output: &Arc<Output>| {
             let is_editor = allows(&call.caller.token, ApiAction::Change, &output.space, &catalog);
@@ -71,8 +78,18 @@ impl OutputApi {
     }
 
     async fn show(&self, call: &Call, space_id: &str, name: &str) -> Result<Response<pb::Output>, Status> {
-        let shown = self.with_status(call, &[self.find(space_id, name)?]).await;
-        Ok(Response::new(shown.into_iter().next().unwrap_or_default()))
+        let output = self.find(space_id, name)?;
+        let is_reader =
+            |catalog: &Catalog| allows(&call.caller.token, ApiAction::ReadMessages, &output.space, catalog);
+        let ignored_names_of = self.backend.catalog.read(is_reader).then_some(&*output);
+        let mut shown = self
+            .with_status(call, std::slice::from_ref(&output), ignored_names_of)
+            .await
+            .pop()
+            .unwrap_or_default();
+        shown.status.get_or_insert_default().setting_warnings =
+            self.backend.outputs.setting_warnings(output).await;
+        Ok(Response::new(shown))
     }
 
     async fn plan(&self, call: &Call, mut request: pb::Output) -> Result<OutputPlan, Status> {
@@ -155,7 +172,7 @@ impl OutputService for OutputApi {
             })
         });
         let unserved_exports = unserved.collect();
-        let outputs = self.with_status(&call, &outputs).await;
+        let outputs = self.with_status(&call, &outputs, None).await;
         Ok(Response::new(pb::ListOutputsResponse { outputs, unserved_exports }))
     }
 

@@ -162,9 +162,9 @@ impl RolloutService for RolloutApi {
                 Response::new(convert::rollout(&applied))
             }
             Prepared::New(new, format) => {
-                if Feature::SEARCH_VARIABLES.is_in(format) {
-                    let supported = self.backend.catalog.until_supported(Feature::SEARCH_VARIABLES);
-                    supported.await.map_err(ApiError::from)?;
+                let newest_first = [Feature::REPLACE_IN_ROLLOUTS, Feature::SEARCH_VARIABLES];
+                if let Some(feature) = newest_first.into_iter().find(|feature| feature.is_in(format)) {
+                    self.backend.catalog.until_supported(feature).await.map_err(ApiError::from)?;
                 }
                 let NewRollout { rollout, overrides, overtakes, devices_via_gateway } = *new;
                 let started = match is_dry_run {

@@ -232,7 +232,9 @@ impl NodeAnswers {
                 });
                 answer::Answer::Warnings(collecting.await.map_err(unavailable)?)
             }
-            question::Question::Outputs(_) => answer::Answer::Outputs(self.conditions.outputs.reports()),
+            question::Question::Outputs(asked) => {
+                answer::Answer::Outputs(self.conditions.outputs.reports(asked.ignored_names_of))
+            }
             question::Question::SkipOutput(id) => {
                 answer::Answer::Outputs(self.conditions.outputs.skip(QueueId(id)))
             }

@@ -69,7 +69,7 @@ fn refused(error: PublisherError, topic: &str) -> PublishError {
         PublisherError::Refused(refusal) if refusal.is_malformed() => {
             PublishError::InvalidTopic { topic, rule: refusal.to_string() }
         }
-        PublisherError::Refused(_) => PublishError::NotAllowed { topic },
+        PublisherError::Refused(_) | PublisherError::NotCustom => PublishError::NotAllowed { topic },
         PublisherError::NotStored(error) => not_stored(&error),
         PublisherError::CommandTooLarge(bytes) => {
             PublishError::TooLarge { bytes, max: device_command::PAYLOAD_BYTES_MAX }

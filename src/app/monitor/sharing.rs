@@ -19,6 +19,7 @@ use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::memory;
 use rookery_engine::store::Store;
+use rookery_outputs::definition::local::LocalTargetKind;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -40,6 +41,14 @@ const STORED_BYTES_FACTOR: u64 = 2;
 const SESSION_BYTES: u64 = 2048;
 const SUBSCRIPTION_BYTES: u64 = 1024;
 
+/// The backlogs in the partitions that this node leads.
+#[derive(Clone, Default)]
+struct QueuedBytes {
+    total: HashMap<SpaceId, u64>,
+    /// The part that is queued for outputs which publish into their own space. Excludes dead letters.
+    of_local_outputs: HashMap<SpaceId, u64>,
+}
+
 /// Enforces fair shares of memory and queue disk space on this node.
 pub struct SharingMonitor {
     store: Arc<Store>,
@@ -47,7 +56,7 @@ pub struct SharingMonitor {
     configured_memory_bytes: Option<u64>,
     memory: Mutex<MemoryUse>,
     peer_memory: Mutex<Vec<MemoryUse>>,
-    queue_bytes: Mutex<HashMap<SpaceId, u64>>,
+    queue_bytes: Mutex<QueuedBytes>,
     reports: Mutex<Arc<Vec<(String, NodeUsage)>>>,
 }
 
@@ -78,13 +87,11 @@ impl SharingMonitor {
         // Fair shares follow the disks of a majority, so a fuller disk in the minority reports no use.
         let is_in_minority = self.environment.queues.disk().is_some_and(|disk| disk.is_in_minority);
         let if_limiting = |bytes: u64| if is_in_minority { 0 } else { bytes };
+        let queued = self.queue_bytes.lock().clone();
+        let entry = |(space, bytes): (SpaceId, u64)| (space.as_str().to_owned(), bytes);
         NodeUsage {
-            queue_bytes: self
-                .queue_bytes
-                .lock()
-                .iter()
-                .map(|(id, bytes)| (id.as_str().to_owned(), *bytes))
-                .collect(),
+            queue_bytes: queued.total.into_iter().map(entry).collect(),
+            local_output_bytes: queued.of_local_outputs.into_iter().map(entry).collect(),
             disk_room_bytes: known(self.environment.queues.disk_room(u64::MAX)),
             disk_used_bytes: if_limiting(status.disk_total_bytes.saturating_sub(status.disk_free_bytes)),
             connections_max: self.environment.spaces.connections_max.get().copied().unwrap_or_default(),
@@ -165,7 +172,7 @@ impl SharingMonitor {
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);
         reports.push((String::new(), self.report()));
-        self.limit_queues(&catalog, &ResourceUsage::new(SharedResource::QueueBytes, &catalog, &reports));
+        self.limit_queues(&catalog, &reports);
         self.environment.catalog.memory().set_reserves(self.memory_reserves(&catalog));
         *self.reports.lock() = Arc::new(reports);
     }
@@ -179,19 +186,29 @@ impl SharingMonitor {
             .filter_map(|(id, backlog)| Some((catalog.output_of_queue(*id)?.space.clone(), backlog.bytes)));
         let of_clients = metrics.queued_by_space().into_iter().map(|(space, it)| (space, it.stored_bytes));
         let total = sum_by_space(of_clients.chain(of_outputs));
-        *self.queue_bytes.lock() = total;
+        let local = outputs.iter().filter(|(_, backlog)| backlog.bytes > 0).filter_map(|(id, backlog)| {
+            let output = catalog.output_of_queue(*id).filter(|output| output.id == *id)?;
+            LocalTargetKind::of(output).map(|_| (output.space.clone(), backlog.bytes))
+        });
+        *self.queue_bytes.lock() = QueuedBytes { total, of_local_outputs: sum_by_space(local) };
     }
 
-    fn limit_queues(&self, catalog: &Catalog, usage: &ResourceUsage) {
+    fn limit_queues(&self, catalog: &Catalog, reports: &[(String, NodeUsage)]) {
+        let whole = ResourceUsage::new(SharedResource::QueueBytes, catalog, reports);
+        let draining = whole.without_local_outputs(catalog, reports);
         for space in self.environment.spaces.all() {
             let Some(folder) = catalog.folder_of_space(&space.id) else { continue };
-            space.queue_allowance.begin_interval(catalog.competitors(folder).exist());
             let quota = catalog.folder_quota(folder, SharedResource::QueueBytes);
-            if let Some(quota) = quota.filter(|quota| usage.ledger.of_folder(folder) >= *quota) {
-                space.queue_allowance.set_quota_reached(quota);
-            } else {
-                let reserve = usage.reserve(catalog, folder, &space.id);
-                space.queue_allowance.set_reserve(if reserve < DISK_RESERVE_BYTES_MIN { 0 } else { reserve });
+            for (allowance, usage) in
+                [(&*space.queue_allowance, &whole), (&space.draining_allowance, &draining)]
+            {
+                allowance.begin_interval(catalog.competitors(folder).exist());
+                if let Some(quota) = quota.filter(|quota| usage.ledger.of_folder(folder) >= *quota) {
+                    allowance.set_quota_reached(quota);
+                } else {
+                    let reserve = usage.reserve(catalog, folder, &space.id);
+                    allowance.set_reserve(if reserve < DISK_RESERVE_BYTES_MIN { 0 } else { reserve });
+                }
             }
         }
     }

@@ -66,9 +66,11 @@ fn warn_of_topics(output: &pb::Output) {
     }
 }
 
-fn preview_line(record: &str, child: Option<&pb::PreviewChild>) -> String {
+fn preview_line(record: &str, child: Option<&pb::PreviewChild>, topic: Option<&String>) -> String {
     match child {
-        None => format!("{record}\n"),
+        None => {
+            topic.map_or_else(|| format!("{record}\n"), |topic| format!("{}: {record}\n", one_line(topic)))
+        }
         Some(child) if child.ignored.is_empty() => format!("{}: {record}\n", one_line(&child.name)),
         Some(child) => format!("ignored {:?}: {}\n", child.name, one_line(&child.ignored)),
     }
@@ -258,7 +260,11 @@ impl CommandContext {
         let preview: pb::PreviewResponse = typed(&answer)?;
         if self.format == Format::Text {
             for (index, record) in preview.records.iter().enumerate() {
-                write(&preview_line(record.trim_end(), preview.children.get(index)))?;
+                let (child, topic) = (preview.children.get(index), preview.topics.get(index));
+                write(&preview_line(record.trim_end(), child, topic))?;
+            }
+            for warning in &preview.setting_warnings {
+                note(&format!("warning: {}", one_line(warning)));
             }
             if !preview.skipped.is_empty() {
                 write(&format!("no record: {}\n", one_line(&preview.skipped)))?;

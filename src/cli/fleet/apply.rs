@@ -183,12 +183,17 @@ impl CommandContext {
             objects.iter().any(Object::has_applications).then_some(Feature::APPLICATIONS),
             objects.iter().any(Object::renews_registered).then_some(Feature::REGISTERED_RENEWAL),
             objects.iter().any(is_child_output).then_some(Feature::CHILD_OUTPUTS),
+            objects.iter().any(is_output_of_0_9).then_some(Feature::OUTPUT_SETTINGS_0_9),
         ];
         for feature in features.into_iter().flatten() {
             self.client.require_feature(feature).await?;
         }
         Ok(())
     }
+}
+
+fn is_output_of_0_9(object: &Object) -> bool {
+    matches!(object.message.other(), Some(Message::Output(output)) if output.has_fields_of_0_9())
 }
 
 fn is_child_output(object: &Object) -> bool {

@@ -113,7 +113,7 @@ async fn registries(
     folder: &str,
 ) -> Result<Vec<(pb::Registry, Vec<pb::Device>)>, CliError> {
     let mut objects =
-        client.export(pb::ExportRequest { folder_id: folder.to_owned(), without_passwords: false }).await?;
+        client.export(pb::ExportRequest { folder_id: folder.to_owned(), ..Default::default() }).await?;
     let mut registries: Vec<(pb::Registry, Vec<pb::Device>)> = Vec::new();
     while let Some(object) = objects.message().await.map_err(|status| client.failed(status))? {
         match (object.object, registries.last_mut()) {

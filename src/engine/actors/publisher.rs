@@ -16,7 +16,7 @@ use crate::actors::forward::Ticket;
 use crate::actors::mailbox_pacing::RETRY_INTERVAL;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{QueuedRoute, Route};
-use crate::actors::routing::dispatcher::OwnedMessage;
+use crate::actors::routing::dispatcher::{OwnedMessage, StoreConditions};
 use crate::actors::routing::lookup;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
@@ -35,7 +35,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::Feature;
 use crate::store::Urgency;
-use crate::store::queues::PartitionLoad;
+use crate::store::queues::{PartitionLoad, QueueAllowance};
 use crate::store::{StoreError, now_ns};
 
 /// How long a call waits for room in a device's mailbox. After that, the command is proposed anyway and may hit the
@@ -56,6 +56,29 @@ pub struct ExternalMessage<'a> {
     pub retain: bool,
 }
 
+/// How [`submit`] admits and commits a message.
+#[derive(Debug, Clone, Copy)]
+pub struct SubmitOptions {
+    pub urgency: Urgency,
+    /// Whether the message is a record of an output of the same space, and so uses the space's draining allowance.
+    pub drains_output: bool,
+    /// Rejects a name that resolves to a built-in topic.
+    pub requires_custom_topic: bool,
+    /// Stores the message only if the topic has this version, as in [`Command::ReplaceStored`].
+    pub version: Option<u64>,
+}
+
+impl Default for SubmitOptions {
+    fn default() -> Self {
+        Self {
+            urgency: Urgency::Immediate,
+            drains_output: false,
+            requires_custom_topic: false,
+            version: None,
+        }
+    }
+}
+
 /// The result of an accepted publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublishReceipt {
@@ -71,6 +94,9 @@ pub enum PublisherError {
     /// The topic resolves to nothing, or is not allowed.
     #[error(transparent)]
     Refused(#[from] PublishRefusal),
+    /// See [`SubmitOptions::requires_custom_topic`].
+    #[error("topic must be a custom topic, but resolves to a built-in topic")]
+    NotCustom,
     /// The topic is permanent and the message could not be stored.
     #[error("message could not be stored: {0}")]
     NotStored(StoreError),
@@ -114,7 +140,7 @@ pub async fn publish(
     principal: &Principal,
     message: ExternalMessage<'_>,
 ) -> Result<PublishReceipt, PublisherError> {
-    submit(environment, principal, message, Urgency::Immediate).await?.finish(environment).await
+    submit(environment, principal, message, SubmitOptions::default()).await?.finish(environment).await
 }
 
 /// A submitted message, which later messages on its topic cannot overtake.
@@ -164,13 +190,19 @@ pub async fn submit(
     environment: &Environment,
     principal: &Principal,
     message: ExternalMessage<'_>,
-    urgency: Urgency,
+    options: SubmitOptions,
 ) -> Result<SubmittedPublish, PublisherError> {
+    let SubmitOptions { urgency, drains_output, requires_custom_topic, version } = options;
     let ExternalMessage { topic, payload, properties, qos, retain } = message;
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());
     let route = lookup::compute(&environment.catalog, &space, principal, &LabelSource::Device, topic)?;
+    // Checked on the route itself, because a new alias or device can change the meaning of a name at any time.
+    if requires_custom_topic && !route.topic.is_custom() {
+        return Err(PublisherError::NotCustom);
+    }
+    let allowance = if drains_output { &space.draining_allowance } else { &*space.queue_allowance };
     if let (Principal::Broker(_), Some(rate)) = (principal, environment.settings.broker_rate)
         && !space.admits(rate, now_ns())
     {
@@ -198,12 +230,13 @@ pub async fn submit(
         let message = OutgoingMessage::new(&payload, Properties::from_checked(&properties), qos);
         let author = ClientName::new(principal, &SmolStr::default());
         let message = OutgoingMessage { author: Some(&author), ..message };
-        let awaited = Some(deliver(environment, principal, &route, &message, epoch, urgency)?);
+        let awaited = Some(deliver(environment, principal, &route, &message, allowance, epoch, urgency)?);
         return Ok(SubmittedPublish { receipt, awaited });
     }
     let (sender, mut receiver) = oneshot::channel();
     let message = OwnedMessage { payload, properties, qos, origin: None, tag: None, urgency };
-    environment.dispatcher.store(&space, principal, &route.topic, message, move |result| {
+    let conditions = StoreConditions { allowance, version };
+    environment.dispatcher.store_if(conditions, &space, principal, &route.topic, message, move |result| {
         // The caller may have gone away; the message is stored all the same.
         let _ = sender.send(result);
     });
@@ -296,6 +329,7 @@ fn deliver(
     principal: &Principal,
     route: &Route,
     message: &OutgoingMessage<'_>,
+    allowance: &QueueAllowance,
     epoch: u64,
     urgency: Urgency,
 ) -> Result<Completion, PublisherError> {
@@ -305,7 +339,7 @@ fn deliver(
     let appended = route
         .queued
         .as_deref()
-        .map(|it| append(environment, principal, it, message, epoch, urgency))
+        .map(|it| append(environment, principal, it, message, allowance, epoch, urgency))
         .transpose()?;
     let tickets = environment.dispatcher.deliver(route, message);
     Ok(Completion::Delivery { tickets, appended: appended.unwrap_or_default(), epoch })
@@ -318,6 +352,7 @@ fn append(
     principal: &Principal,
     route: &QueuedRoute,
     message: &OutgoingMessage<'_>,
+    allowance: &QueueAllowance,
     epoch: u64,
     urgency: Urgency,
 ) -> Result<Vec<oneshot::Receiver<()>>, PublisherError> {
@@ -325,7 +360,7 @@ fn append(
     let home = home_of_message(principal.device(), &route.topic, route.partitions);
     let copies = if is_promised { &route.copies } else { of_outputs(&route.copies) };
     let partitions = || each_partition(partitions_of(copies, home));
-    match partitions().map(|partition| queues.load_for(partition, &route.allowance)).max() {
+    match partitions().map(|partition| queues.load_for(partition, allowance)).max() {
         None | Some(PartitionLoad::Free) => {}
         Some(_) if !is_promised => {
             queues.metrics().dropped_congested.fetch_add(1, Ordering::Relaxed);
@@ -333,7 +368,7 @@ fn append(
         }
         Some(PartitionLoad::Congested) => return Err(PublisherError::Congested),
         Some(PartitionLoad::Full) if partitions().all(|it| queues.load(it) != PartitionLoad::Full) => {
-            return Err(PublisherError::OverAllowance(route.allowance.rejection()));
+            return Err(PublisherError::OverAllowance(allowance.rejection()));
         }
         Some(PartitionLoad::Full) => return Err(PublisherError::QueuesFull),
     }
@@ -345,7 +380,7 @@ fn append(
     let submit = |partition| {
         let (sender, receiver) = oneshot::channel();
         let commands = appends(copies, partition, home, &message, None).collect();
-        route.allowance.charge(message.bytes());
+        allowance.charge(message.bytes());
         let batch = QueueBatch { stamp: route.stamp, commands };
         queues.submit_awaited(partition, epoch, &batch, urgency, move || sender.send(()).unwrap_or_default());
         is_promised.then_some(receiver)

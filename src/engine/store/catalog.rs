@@ -354,7 +354,7 @@ impl CatalogHandle {
     }
 
     /// As [`Self::set_permanent_async`], for any command.
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &self,
         command: &Command,
         urgency: Urgency,

@@ -215,3 +215,11 @@ impl Feature {
     /// Outputs that publish for the devices behind a gateway.
     pub const CHILD_OUTPUTS: Self = Self::since(FORMAT_8, "outputs with the target child");
 }
+
+impl Feature {
+    /// The target `republish`, the new keys of `child`, and `addressee` and `replace` in an output's expressions.
+    pub const OUTPUT_SETTINGS_0_9: Self =
+        Self::since(FORMAT_9, "output settings that are new in release 0.9");
+    /// A function that a leader of release 0.8.0 cannot compile, so that the rollout would stall.
+    pub const REPLACE_IN_ROLLOUTS: Self = Self::since(FORMAT_9, "rollouts that use the function replace");
+}

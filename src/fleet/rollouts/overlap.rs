@@ -2,12 +2,18 @@
 
 use std::sync::Arc;
 
+use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::catalog::{Catalog, Device, Gate};
 use rookery_engine::domain::device_command::MailboxCommand;
 use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::output::Output;
+use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::rollout::progress::Rollout;
+use rookery_engine::domain::twin;
+use rookery_outputs::definition::local::LocalTargetKind;
 
-use super::plan::{PlanCache, RolloutPlan};
+use super::plan::{DeviceInView, PlanCache, RolloutPlan};
 use super::survey::Survey;
 
 /// A rollout that is ready to be created, and the older ones that its author must be warned about.
@@ -17,7 +23,7 @@ pub struct NewRollout {
     pub overrides: Vec<String>,
     /// The rollouts whose command can reach a device after this one.
     pub overtakes: Vec<String>,
-    /// The pending devices that report through a gateway.
+    /// The pending devices that report through a gateway, and cannot receive the change.
     pub devices_via_gateway: u64,
 }
 
@@ -38,11 +44,39 @@ impl NewRollout {
         let overtaken =
             rollout.template().map(|it| overtaken(&view, &rollout.registry, &it.subtopic, &it.key));
         let overtakes = overtaken.into_iter().flatten().map(|it| it.name.to_string()).collect();
+        let (outputs, mut reachable) = (republishing_outputs(&view, &rollout), 0);
         let mut survey = Survey::new(view, Arc::new(rollout.clone()), rollout.created_at);
-        survey.advance(&mut plans, usize::MAX, |_, _, _| {});
+        survey.advance(&mut plans, usize::MAX, |plan, seen, _| {
+            reachable += u64::from(is_republished_to_child(&outputs, plan, seen));
+        });
         let rollout = Rollout { initial_matches: survey.pending.devices, pending: survey.pending, ..rollout };
-        Self { rollout, overrides, overtakes, devices_via_gateway: survey.devices_via_gateway }
+        Self { rollout, overrides, overtakes, devices_via_gateway: survey.devices_via_gateway - reachable }
     }
+}
+
+/// The outputs that may pass a rollout's change on to gateways. Waves wait for a device to be online, which a child
+/// never is.
+fn republishing_outputs(catalog: &Catalog, rollout: &Rollout) -> Vec<Arc<Output>> {
+    if !rollout.spec.immediate {
+        return Vec::new();
+    }
+    let space = SpaceId::Registry(rollout.registry.clone());
+    let outputs = catalog.outputs_of(&space);
+    outputs
+        .filter(|output| LocalTargetKind::of(output) == Some(LocalTargetKind::Republish))
+        .cloned()
+        .collect()
+}
+
+/// Whether the device is a child, and one of `outputs` takes the config that the plan changes.
+fn is_republished_to_child(outputs: &[Arc<Output>], plan: &RolloutPlan, seen: DeviceInView<'_>) -> bool {
+    let DeviceInView { catalog, device, .. } = seen;
+    let Some((part, _)) = &plan.patch else { return false };
+    !outputs.is_empty()
+        && catalog.reports_via_gateway(device)
+        && CanonicalTopic::parse(&twin::topic(&device.id, Kind::Config, part), &device.registry_id).is_ok_and(
+            |topic| outputs.iter().any(|output| catalog.takes(&output.space, &output.intake, &topic)),
+        )
 }
 
 /// The rollouts whose command can reach a device after a single command that the device has just been sent.

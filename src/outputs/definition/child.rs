@@ -18,6 +18,14 @@ pub(crate) struct ChildKeys {
     /// What follows `$devices/ID/`.
     pub topic: String,
     pub via: GatewayBinding,
+    /// Whether a record is a merge patch for the state.
+    #[serde(default)]
+    pub merge: bool,
+    /// The expression for the payload.
+    pub payload: Option<String>,
+    /// Whether the child's messages carry the time and the ID of the gateway's report.
+    #[serde(default)]
+    pub source_properties: bool,
 }
 
 /// The setting `child.via`.
@@ -83,6 +91,7 @@ impl ChildKeys {
             "topic",
             "must not be events/replies or below, which is reserved for replies to commands",
         )?;
+        require(!self.merge || kind == "state", "merge", "needs a state topic")?;
         check_subtopic(subtopic).map_err(|error| InvalidKey::new("topic", error))
     }
 

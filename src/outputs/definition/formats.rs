@@ -14,7 +14,7 @@ impl TargetKeys {
             Self::Http(http) => http.secret_url.is_some(),
             Self::Influx(influx) => influx.proxy.is_some(),
             Self::Kafka(kafka) => kafka.timestamp.is_some(),
-            Self::Postgres(_) | Self::Mqtt(_) | Self::Child(_) => false,
+            Self::Postgres(_) | Self::Mqtt(_) | Self::Child(_) | Self::Republish(_) => false,
         }
     }
 }
@@ -26,6 +26,7 @@ impl Definition {
             filter.starts_with(LIFECYCLE) && lifecycle_kinds(filter).all(LifecycleKind::is_about_silence)
         };
         match &self.intake {
+            _ if self.needs_format_9() => Some(Feature::OUTPUT_SETTINGS_0_9),
             _ if matches!(self.target, TargetKeys::Child(_)) => Some(Feature::CHILD_OUTPUTS),
             _ if self.receives_what_it_sends() => Some(Feature::TWO_WAY_BRIDGES),
             Intake::Topics(filters) if filters.iter().any(|it| selects_only_silence(it)) => {
@@ -33,6 +34,14 @@ impl Definition {
             }
             _ => None,
         }
+    }
+
+    fn needs_format_9(&self) -> bool {
+        let has_new_target_key = match &self.target {
+            TargetKeys::Child(child) => child.merge || child.source_properties || child.payload.is_some(),
+            target => matches!(target, TargetKeys::Republish(_)),
+        };
+        has_new_target_key || self.expressions().any(|(_, expression)| expression.format >= 9)
     }
 
     pub fn needs_format_5(&self) -> bool {
@@ -45,7 +54,7 @@ impl Definition {
             TargetKeys::Postgres(postgres) => !postgres.upsert.is_empty() || postgres.url.has_query(),
             TargetKeys::Influx(influx) => !influx.integers.is_empty(),
             TargetKeys::Kafka(kafka) => kafka.key.is_some() || kafka.compression.is_some(),
-            TargetKeys::Mqtt(_) | TargetKeys::Child(_) => false,
+            TargetKeys::Mqtt(_) | TargetKeys::Child(_) | TargetKeys::Republish(_) => false,
         };
         has_new_target_key
             || self.key_with_new_payload_feature().is_some()

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::child::ChildKeys;
-use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, TargetKeys};
+use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, RepublishKeys, TargetKeys};
 
 /// All settings of an output. Mirrors `rookery.outputs.v1.Output`.
 #[derive(Debug, Default, Deserialize)]
@@ -30,6 +30,7 @@ pub(crate) struct Keys {
     pub kafka: Option<KafkaKeys>,
     pub mqtt: Option<MqttKeys>,
     pub child: Option<ChildKeys>,
+    pub republish: Option<RepublishKeys>,
 }
 
 impl Keys {
@@ -42,6 +43,7 @@ impl Keys {
             self.kafka.take().map(TargetKeys::Kafka),
             self.mqtt.take().map(TargetKeys::Mqtt),
             self.child.take().map(TargetKeys::Child),
+            self.republish.take().map(TargetKeys::Republish),
         ];
         given.into_iter().flatten()
     }

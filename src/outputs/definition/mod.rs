@@ -2,7 +2,8 @@
 //!
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
-//! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways.
+//! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
+//! [`local`] checks the targets that publish on this server.
 //! [`formats`] detects settings that an older release cannot run.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 
@@ -10,6 +11,7 @@ pub(crate) mod child;
 mod flaws;
 mod formats;
 pub(crate) mod keys;
+pub mod local;
 pub(crate) mod oauth;
 mod overlap;
 pub(crate) mod secret_url;
@@ -20,7 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rookery_egress::error::{InvalidKey, require};
+use rookery_egress::error::InvalidKey;
 use rookery_egress::settings::resource::{time, within};
 use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
@@ -31,7 +33,6 @@ use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
 use serde_json::Value as Json;
 
-use self::child::ChildKeys;
 use self::keys::{Keys, RecordFormat, Size};
 use self::target::{HttpBody, TargetKeys};
 use crate::decode::PayloadDecoder;
@@ -72,8 +73,10 @@ pub(crate) struct Definition {
     pub when: Option<Expression>,
     pub each: Option<Expression>,
     pub fields: BTreeMap<String, Expression>,
-    /// The key of a Kafka record, or the name of a child.
+    /// The key of a Kafka record, the name of a child, or the topic of a republished message.
     pub key: Option<Expression>,
+    /// The payload for a local target, instead of `fields`.
+    pub payload: Option<Expression>,
     pub format: RecordFormat,
     pub batch: BatchLimits,
     pub parallel: usize,
@@ -92,8 +95,8 @@ impl Definition {
             InvalidKey::new(key, error.into_inner())
         })?;
         let mut target = TargetKeys::one_of(keys.take_targets())?;
-        if let TargetKeys::Child(child) = &target {
-            check_child_output(&keys, child, space)?;
+        if target.is_local() {
+            local::check(&keys, &target, space)?;
         }
         let intake = intake(&keys, &target, space)?;
         if let TargetKeys::Mqtt(mqtt) = &mut target {
@@ -104,7 +107,7 @@ impl Definition {
         let is_trigger = format == RecordFormat::Trigger;
         let parallel = match target {
             TargetKeys::Postgres(_) => 2,
-            TargetKeys::Child(_) => 4,
+            TargetKeys::Child(_) | TargetKeys::Republish(_) => 4,
             _ => 16,
         };
         let (messages, wait_ms) = if is_trigger { (1, SECOND_MS) } else { (1000, 20) };
@@ -133,7 +136,7 @@ impl Definition {
             Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
         let has_item = keys.each.is_some();
-        let key = target.key_expression();
+        let (key, payload) = (target.key_expression(), target.payload_expression());
         check_fields(&keys.fields, &target)?;
         let fields = keys
             .fields
@@ -147,6 +150,7 @@ impl Definition {
             each: keys.each.as_deref().map(|it| compile("each", it, false)).transpose()?,
             fields: fields.collect::<Result<_, InvalidKey>>()?,
             key: key.map(|(setting, source)| compile(setting, source, has_item)).transpose()?,
+            payload: payload.map(|(setting, source)| compile(setting, source, has_item)).transpose()?,
             format,
             batch,
             parallel: number("parallel", keys.parallel, parallel, 1..=64)? as usize,
@@ -168,7 +172,13 @@ impl Definition {
     /// All expressions, each with its key.
     pub fn expressions(&self) -> impl Iterator<Item = (String, &Expression)> {
         let key_setting = self.target.key_expression().map_or("", |(setting, _)| setting);
-        let single = [("when", &self.when), ("each", &self.each), (key_setting, &self.key)];
+        let payload_setting = self.target.payload_expression().map_or("", |(setting, _)| setting);
+        let single = [
+            ("when", &self.when),
+            ("each", &self.each),
+            (key_setting, &self.key),
+            (payload_setting, &self.payload),
+        ];
         let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it.as_ref()?)));
         single.chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
     }
@@ -222,7 +232,7 @@ fn format(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<RecordFor
         (Some(format), _) => format,
         (None, _) if !keys.fields.is_empty() => RecordFormat::Json,
         (None, _) if keys.stream.is_some() => RecordFormat::Record,
-        (None, TargetKeys::Mqtt(_) | TargetKeys::Child(_)) => RecordFormat::Raw,
+        (None, TargetKeys::Mqtt(_) | TargetKeys::Child(_) | TargetKeys::Republish(_)) => RecordFormat::Raw,
         (None, _) => RecordFormat::Json,
     };
     match (format, target) {
@@ -265,14 +275,6 @@ fn check_fields(fields: &BTreeMap<String, String>, target: &TargetKeys) -> Resul
         TargetKeys::Postgres(postgres) => postgres.check_fields(fields),
         _ => Ok(()),
     }
-}
-
-fn check_child_output(keys: &Keys, child: &ChildKeys, space: &SpaceId) -> Result<(), InvalidKey> {
-    require(matches!(space, SpaceId::Registry(_)), "child", "is for registries")?;
-    require(keys.stream.is_none(), "stream", "cannot be combined with the target child")?;
-    require(keys.format.is_none(), "format", "cannot be combined with the target child")?;
-    require(!keys.topics.is_empty(), "topics", "must be given for the target child")?;
-    check_filters("topics", &keys.topics, |filter| child.cannot_select(filter))
 }
 
 fn intake(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result<Intake, InvalidKey> {

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::secret_url::SECRET_URL;
 
 /// The keys that name a target.
-pub(crate) const TARGETS: [&str; 6] = ["http", "postgres", "influx", "kafka", "mqtt", "child"];
+pub(crate) const TARGETS: [&str; 7] = ["http", "postgres", "influx", "kafka", "mqtt", "child", "republish"];
 
 /// The paths of the secrets within a target's settings, apart from headers.
 const SECRETS: [&str; 8] = [

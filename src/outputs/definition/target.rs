@@ -31,6 +31,7 @@ pub(crate) enum TargetKeys {
     Kafka(KafkaKeys),
     Mqtt(MqttKeys),
     Child(ChildKeys),
+    Republish(RepublishKeys),
 }
 
 /// How records become the body of a request.
@@ -172,6 +173,17 @@ pub(crate) struct MqttKeys {
     pub is_two_way: bool,
 }
 
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RepublishKeys {
+    /// The expression for the topic.
+    pub topic: String,
+    /// The expression for the payload.
+    pub payload: Option<String>,
+    #[serde(default)]
+    pub retain: bool,
+}
+
 impl TargetKeys {
     /// Checks that exactly one target is given, and validates it.
     pub fn one_of(given: impl IntoIterator<Item = Self>) -> Result<Self, InvalidKey> {
@@ -192,6 +204,7 @@ impl TargetKeys {
             Self::Kafka(_) => "kafka",
             Self::Mqtt(_) => "mqtt",
             Self::Child(_) => "child",
+            Self::Republish(_) => "republish",
         }
     }
 
@@ -200,6 +213,7 @@ impl TargetKeys {
         match self {
             Self::Kafka(kafka) => Some(("kafka.key", kafka.key.as_deref()?)),
             Self::Child(child) => Some(("child.name", &child.name)),
+            Self::Republish(republish) => Some(("republish.topic", &republish.topic)),
             _ => None,
         }
     }
@@ -211,7 +225,7 @@ impl TargetKeys {
             | Self::Influx(InfluxKeys { url, tls, .. })
             | Self::Mqtt(MqttKeys { url, tls, .. }) => (Some(url), Some(tls)),
             Self::Kafka(kafka) => (None, Some(&kafka.tls)),
-            Self::Child(_) => (None, None),
+            Self::Child(_) | Self::Republish(_) => (None, None),
         }
     }
 
@@ -257,6 +271,7 @@ impl TargetKeys {
             Self::Postgres(postgres) => postgres.check(),
             Self::Kafka(kafka) => kafka.check(),
             Self::Child(child) => child.check(),
+            Self::Republish(_) => Ok(()),
         }
     }
 }

@@ -41,6 +41,7 @@ const MESSAGE_VARIABLES: &[&str] = &[
     "item",
 ];
 const FORMAT_4_VARIABLES: &[&str] = &["client_id", "content_type", "retained", "payload", "index"];
+const FORMAT_9_VARIABLES: &[&str] = &["addressee"];
 const DEVICE_VARIABLES: &[&str] = &["device", "online", "offline_s", "config", "state", "in_sync"];
 const FORMAT_7_DEVICE_VARIABLES: &[&str] =
     &["last_report_s", "silent", "disabled", "certificate_expiring", "certificate_expires_in_s"];
@@ -201,7 +202,9 @@ impl Compiler {
         }
         let known = match self.vocabulary {
             Vocabulary::Device => [DEVICE_VARIABLES, FORMAT_7_DEVICE_VARIABLES].concat(),
-            Vocabulary::Message | Vocabulary::Item => [MESSAGE_VARIABLES, FORMAT_4_VARIABLES].concat(),
+            Vocabulary::Message | Vocabulary::Item => {
+                [MESSAGE_VARIABLES, FORMAT_4_VARIABLES, FORMAT_9_VARIABLES].concat()
+            }
         };
         match known.iter().copied().find(|known| *known == name) {
             Some("item" | "index") if self.vocabulary != Vocabulary::Item => {
@@ -215,6 +218,9 @@ impl Compiler {
                 }
                 if FORMAT_7_DEVICE_VARIABLES.contains(&name) {
                     self.format = self.format.max(7);
+                }
+                if FORMAT_9_VARIABLES.contains(&name) {
+                    self.format = self.format.max(9);
                 }
                 Ok(Term::Variable(SmolStr::new_static(name)))
             }
@@ -230,10 +236,13 @@ impl Compiler {
 
     fn select(&mut self, node: &IdedExpr, select: &SelectExpr) -> Result<Term, ExpressionError> {
         let field = SmolStr::new(&select.field);
-        let is_device = matches!(&select.operand.expr, Expr::Ident(name) if name == "device");
+        let variable = if let Expr::Ident(name) = &select.operand.expr { name.as_str() } else { "" };
+        let is_device = matches!(variable, "device" | "addressee");
         let keys = if self.vocabulary == Vocabulary::Device { SEARCHED_DEVICE_KEYS } else { DEVICE_KEYS };
         if is_device && !keys.contains(&field.as_str()) {
-            return Err(self.error(node, format_args!("device has no {field}; it has {}", keys.join(", "))));
+            return Err(
+                self.error(node, format_args!("{variable} has no {field}; it has {}", keys.join(", ")))
+            );
         }
         if is_device && field == "type" {
             self.format = self.format.max(7);

@@ -90,6 +90,7 @@ pub(super) static ALL: &[Builtin] = &[
     }),
     since(5, "to_signed", 2..=2, "to_signed(INTEGER, BITS)", |values, _| binary::to_signed(values)),
     since(5, "to_unix", 1..=3, "to_unix(STRING[, ZONE[, FORMAT]])", times::to_unix),
+    since(9, "replace", 3..=3, "STRING.replace(OLD, NEW)", strings::replace),
 ];
 
 impl Builtin {

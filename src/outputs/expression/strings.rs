@@ -55,6 +55,20 @@ pub(super) fn split(arguments: &[Datum], budget: &Budget) -> Evaluated {
     Ok(Datum::list(parts.map(|part| Datum::text(part, budget)), budget)?)
 }
 
+/// Replaces every occurrence. An empty pattern matches before each character and at the end.
+pub(super) fn replace(arguments: &[Datum], budget: &Budget) -> Evaluated {
+    let [Datum::Text(text), Datum::Text(old), Datum::Text(new)] = arguments else {
+        return Err(NoValue::wrong_types(arguments));
+    };
+    budget.step((text.len() + old.len()) / DECODED_BYTES_PER_STEP)?;
+    let count = text.matches(old.as_str()).count();
+    budget.step(count)?;
+    // The result can be as long as the product of two inputs, and a growing string doubles its capacity.
+    let bytes = count.saturating_mul(new.len()).saturating_add(text.len());
+    budget.allocate(bytes.saturating_mul(2))?;
+    Ok(Datum::text(&text.replace(old.as_str(), new), budget)?)
+}
+
 pub(super) fn trim(arguments: &[Datum], budget: &Budget) -> Evaluated {
     Ok(Datum::text(one_text(arguments, budget)?.trim(), budget)?)
 }

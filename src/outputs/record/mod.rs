@@ -14,8 +14,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
+use rookery_engine::domain::twin::TwinDocument;
 use rookery_engine::mqtt::properties::Properties;
 use serde_json::{Map, Value as Json};
 
@@ -29,6 +31,7 @@ use crate::definition::target::{InfluxKeys, TargetKeys};
 use crate::expression::{Expression, NoValue, Variables};
 use crate::line_protocol;
 use crate::loops::BridgeTrail;
+use crate::republishing::{NO_COMMANDS, is_republished, kind_of};
 
 /// Maximum total size of the records computed from one message.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
@@ -46,19 +49,29 @@ pub(crate) struct OutputRecord {
     pub key: Option<Bytes>,
     /// Bit `i` is set if field `i`, in the order of the names, is bytes. The body has such a field in Base64.
     pub binary_fields: u128,
-    /// Why a record for a child has no body. With other targets, an error fails the whole message.
+    /// Why a record for a local target has no body. With other targets, an error fails the whole message.
     pub error: Option<String>,
 }
 
 impl OutputRecord {
-    /// The key of a record for a child.
-    pub fn child_name(&self) -> Option<&str> {
+    /// The key of a record for a local target: a child's name, or a topic.
+    pub fn destination(&self) -> Option<&str> {
         str::from_utf8(self.key.as_ref()?).ok().filter(|name| !name.is_empty())
     }
 
     /// Adds the child's name to an error, because one message can report for many children.
-    pub fn describe_error(&self, error: &str) -> String {
-        self.child_name().map_or_else(|| error.to_owned(), |name| format!("child {name}: {error}"))
+    pub fn child_error(&self, error: &str) -> String {
+        self.destination().map_or_else(|| error.to_owned(), |name| format!("child {name}: {error}"))
+    }
+
+    /// Adds the topic to an error. The topic comes last, because a dead letter's error is truncated.
+    pub fn topic_error(&self, error: impl Display) -> String {
+        format!("{error} (republish.topic gives {:?})", self.destination().unwrap_or_default())
+    }
+
+    /// The body as a merge patch, or the error for its dead letter.
+    pub fn patch(&self) -> Result<TwinDocument, String> {
+        TwinDocument::parse(&self.body).map_err(|error| format!("child.merge: the record {error}"))
     }
 }
 
@@ -98,20 +111,29 @@ impl Renderer {
         Self { definition, space, id }
     }
 
+    /// Why the target does not take a message, if so.
+    fn reason_to_skip(&self, message: &QueuedMessage, catalog: &Catalog) -> Option<&'static str> {
+        let trail = || BridgeTrail::of(Properties::from_checked(&message.properties), &message.payload);
+        match &self.definition.target {
+            TargetKeys::Mqtt(_) if trail().has_passed(&self.id) => Some("it has passed this bridge before"),
+            TargetKeys::Mqtt(_) | TargetKeys::Republish(_)
+                if message.properties_at(clock::now()).is_none() =>
+            {
+                Some("it has expired")
+            }
+            TargetKeys::Child(child) if !child.is_source(&message.topic) => Some(child.sources()),
+            TargetKeys::Republish(_) if kind_of(&message.topic) == Some(Kind::Commands) => Some(NO_COMMANDS),
+            target if target.is_local() && is_republished(catalog, &self.space, message) => {
+                Some("the message has already been republished")
+            }
+            _ => None,
+        }
+    }
+
     /// Device names and labels come from `catalog`.
     pub fn render(&self, message: &QueuedMessage, catalog: &Catalog) -> Result<Rendering, RenderError> {
-        if let TargetKeys::Mqtt(_) = self.definition.target {
-            let trail = BridgeTrail::of(Properties::from_checked(&message.properties), &message.payload);
-            if trail.has_passed(&self.id) {
-                return Ok(Rendering { skipped: "it has passed this bridge before", ..Rendering::default() });
-            } else if message.properties_at(clock::now()).is_none() {
-                return Ok(Rendering { skipped: "it has expired", ..Rendering::default() });
-            }
-        }
-        if let TargetKeys::Child(child) = &self.definition.target
-            && !child.is_source(&message.topic)
-        {
-            return Ok(Rendering { skipped: child.sources(), ..Rendering::default() });
+        if let Some(skipped) = self.reason_to_skip(message, catalog) {
+            return Ok(Rendering { skipped, ..Rendering::default() });
         }
         let subject = RenderedMessage::new(message, catalog, &self.space, &self.definition.decoder);
         let source = |name: &str| subject.variable(name);
@@ -171,7 +193,7 @@ impl Evaluation<'_> {
             Ok(true) => {}
             Ok(false) => return Ok(()),
             // One broken sensor must not silence the other children in its gateway's message.
-            Err(RenderError::Invalid(error)) if matches!(self.definition.target, TargetKeys::Child(_)) => {
+            Err(RenderError::Invalid(error)) if self.definition.target.is_local() => {
                 record.key = record.key.or_else(|| self.key().ok().flatten());
                 self.charge(&record, error.len())?;
                 record.error = Some(error);
@@ -192,8 +214,12 @@ impl Evaluation<'_> {
         if !self.passes(when)? {
             return Ok(false);
         }
-        let Definition { fields, target, format, .. } = self.definition;
+        let Definition { fields, payload, target, format, .. } = self.definition;
         record.key = self.key()?;
+        if record.key.is_none() && matches!(target, TargetKeys::Republish(_)) {
+            self.made.skipped = "`republish.topic` gives null";
+            return Ok(false);
+        }
         let mut is_computed = true;
         if let TargetKeys::Influx(keys) = target {
             let Some(line) = self.line(keys)? else {
@@ -201,6 +227,13 @@ impl Evaluation<'_> {
                 return Ok(false);
             };
             record.body = line.into();
+        } else if let (Some(expression), Some((setting, _))) = (payload, target.payload_expression()) {
+            let value = self.value(setting, expression)?;
+            let Some(body) = self.encode(setting, &value)? else {
+                self.made.skipped = "`payload` gives null";
+                return Ok(false);
+            };
+            record.body = body;
         } else if fields.is_empty() {
             let replacement = self.payload_replacement(item)?;
             is_computed = replacement.is_some();
@@ -221,11 +254,18 @@ impl Evaluation<'_> {
 
     fn write_fields(&mut self, record: &mut OutputRecord) -> Result<(), RenderError> {
         let mut body = Vec::with_capacity(128);
+        body.push(b'{');
         for (index, (name, expression)) in self.definition.fields.iter().enumerate() {
             let key = format_args!("fields.{name}");
-            let value = self.value(key, expression)?;
+            let value = match self.optional_value(key, expression)? {
+                // In a merge patch, null would remove the stored value.
+                None if self.definition.target.merges() => continue,
+                value => value.unwrap_or(Datum::Null),
+            };
             record.binary_fields |= u128::from(matches!(value, Datum::Bytes(_))) << index;
-            body.push(if index == 0 { b'{' } else { b',' });
+            if body.len() > 1 {
+                body.push(b',');
+            }
             serde_json::to_writer(&mut body, name).expect("a vector accepts any string");
             body.push(b':');
             self.write(key, &value, &mut body)?;
@@ -283,14 +323,20 @@ impl Evaluation<'_> {
     fn key(&mut self) -> Result<Option<Bytes>, RenderError> {
         let Definition { key, target, .. } = self.definition;
         let (Some(expression), Some((setting, _))) = (key, target.key_expression()) else { return Ok(None) };
-        Ok(match self.value(setting, expression)? {
+        let value = self.value(setting, expression)?;
+        if target.is_local() && !matches!(value, Datum::Null | Datum::Text(_)) {
+            return Err(invalid(setting, format_args!("must give a string (got {})", value.type_name())));
+        }
+        self.encode(setting, &value)
+    }
+
+    /// A string or bytes as it is, `None` for null, and any other value as JSON.
+    fn encode(&self, setting: &str, value: &Datum) -> Result<Option<Bytes>, RenderError> {
+        Ok(match value {
             Datum::Null => None,
             Datum::Text(text) => Some(Bytes::copy_from_slice(text.as_bytes())),
-            other if matches!(target, TargetKeys::Child(_)) => {
-                return Err(invalid(setting, format_args!("must give a string (got {})", other.type_name())));
-            }
-            Datum::Bytes(bytes) => Some(Bytes::copy_from_slice(&bytes)),
-            other => Some(self.json(setting, &other)?),
+            Datum::Bytes(bytes) => Some(Bytes::copy_from_slice(bytes)),
+            other => Some(self.json(setting, other)?),
         })
     }
 
@@ -309,15 +355,24 @@ impl Evaluation<'_> {
 
     /// Null if a key is missing.
     fn value(&mut self, key: impl Display, expression: &Expression) -> Result<Datum, RenderError> {
+        Ok(self.optional_value(key, expression)?.unwrap_or(Datum::Null))
+    }
+
+    /// `None` if a key is missing.
+    fn optional_value(
+        &mut self,
+        key: impl Display,
+        expression: &Expression,
+    ) -> Result<Option<Datum>, RenderError> {
         match self.variables.evaluate(expression) {
             Err(NoValue::MissingKey(missing)) => {
                 self.subject.budget.step(MISSING_KEY_STEPS).map_err(|error| invalid(&key, error))?;
                 if self.made.missing_keys.len() < MISSING_KEYS_MAX {
                     self.made.missing_keys.insert(format!("{key}: {missing}"));
                 }
-                Ok(Datum::Null)
+                Ok(None)
             }
-            other => other.map_err(|why| invalid(key, why)),
+            other => other.map(Some).map_err(|why| invalid(key, why)),
         }
     }
 

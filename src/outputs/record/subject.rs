@@ -4,7 +4,9 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::mqtt::properties::{Properties, Property};
@@ -64,6 +66,28 @@ impl<'a> RenderedMessage<'a> {
         (device.registry_id.as_str() == self.space.as_str()).then_some(&**device)
     }
 
+    /// The enabled device that a `config` or `commands` topic belongs to.
+    fn addressee(&self) -> Option<&Device> {
+        let SpaceId::Registry(registry) = self.space else { return None };
+        let topic = CanonicalTopic::parse(self.topic(), registry).ok()?;
+        let id = topic.device().filter(|_| matches!(topic.kind(), Some(Kind::Config | Kind::Commands)))?;
+        self.catalog.device_of_registry(registry, id.as_str()).filter(|device| !device.is_disabled)
+    }
+
+    /// Omits labels that were copied from claims, because a label can decide which gateway gets a config.
+    fn addressee_variable(&self) -> Result<Datum, NoValue> {
+        let Self { catalog, budget, .. } = self;
+        let device = self.addressee().ok_or_else(|| NoValue::MissingKey("addressee".into()))?;
+        let labels =
+            device.labels.iter().filter(|(key, value)| !catalog.may_be_copied_label(device, key, value));
+        let entries = [
+            ("id", Datum::text(device.id.as_str(), budget)?),
+            ("name", Datum::text(&device.name, budget)?),
+            ("labels", Datum::texts(labels, budget)?),
+        ];
+        Ok(Datum::object(entries, budget)?)
+    }
+
     pub fn decoded(&self) -> &Result<Datum, Undecodable> {
         self.decoded.get_or_init(|| self.decoder.decode(&self.message.payload, &self.budget))
     }
@@ -89,6 +113,7 @@ impl<'a> RenderedMessage<'a> {
             "content_type" => text(content_type(message).unwrap_or_default())?,
             "client_id" => text(message.envelope.as_ref().map_or("", |envelope| &envelope.client_id))?,
             "device" => device_variable(device_of(message), self.device(), budget)?,
+            "addressee" => self.addressee_variable()?,
             _ => return Err(NoValue::failed(format_args!("unknown variable {name}"))),
         })
     }

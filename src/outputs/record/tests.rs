@@ -163,3 +163,9 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn replace_is_charged_before_it_multiplies_the_payload() {
+    let error = render(json!({ "when": "text.replace('a', text) == ''" }), &vec![b'a'; 20_000]).unwrap_err();
+    assert!(error.to_string().contains("MiB of values is exceeded"), "{error}");
+}

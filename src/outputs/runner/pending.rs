@@ -137,7 +137,7 @@ impl PendingRecords {
             let source = &mut self.messages[index.message].source;
             match outcome {
                 RecordOutcome::Stored => source.outcome = Some(outcome),
-                RecordOutcome::Rejected => {}
+                RecordOutcome::Skipped | RecordOutcome::Rejected => {}
                 RecordOutcome::Ignored => {
                     source.outcome.get_or_insert(outcome);
                     ignored += 1;
@@ -185,7 +185,7 @@ impl PendingRecords {
                 let counter = match source.outcome {
                     Some(RecordOutcome::Stored) => &health.sent,
                     Some(RecordOutcome::Ignored) => &health.ignored,
-                    Some(RecordOutcome::Rejected) | None => &health.skipped,
+                    Some(RecordOutcome::Skipped | RecordOutcome::Rejected) | None => &health.skipped,
                 };
                 counter.fetch_add(lanes.has(source.lane).into(), Ordering::Relaxed);
             }

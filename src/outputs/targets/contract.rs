@@ -68,6 +68,8 @@ pub(crate) enum RecordOutcome {
     Stored,
     /// Accepted but not stored, such as a row whose unique key exists.
     Ignored,
+    /// Not sent, because the record has expired or is outdated.
+    Skipped,
     /// Permanently rejected, without affecting the other records of the request.
     Rejected,
 }
@@ -102,6 +104,10 @@ impl SendReceipts {
 
     pub fn ignored(&self, indices: Range<usize>) {
         self.confirmed.lock().outcomes[indices].fill(Some(RecordOutcome::Ignored));
+    }
+
+    pub fn skipped(&self, index: usize) {
+        self.confirmed.lock().outcomes[index] = Some(RecordOutcome::Skipped);
     }
 
     /// Makes the message of a record a dead letter with this error.

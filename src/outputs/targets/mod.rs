@@ -1,15 +1,20 @@
-//! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka`, the [`bridge`] and
-//! [`child`]. [`oauth`] fetches access tokens.
+//! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka`, the [`bridge`],
+//! [`child`] and [`republish`]. The last two share a [`pipeline`]. [`child_publisher`] publishes as a child, and
+//! [`merge`] keeps its earlier values. [`oauth`] fetches access tokens.
 
 mod bridge;
 mod child;
+mod child_publisher;
 pub(crate) mod contract;
 mod http;
 mod influx;
 #[cfg(feature = "kafka")]
 pub(crate) mod kafka;
+mod merge;
 pub(crate) mod oauth;
+mod pipeline;
 mod postgres;
+mod republish;
 
 use std::sync::Arc;
 
@@ -80,7 +85,8 @@ pub(crate) fn open_with(
         }
         #[cfg(not(feature = "kafka"))]
         TargetKeys::Kafka(_) => unreachable!("without the feature no definition has it"),
-        TargetKeys::Child(keys) => Box::new(child::ChildTarget::new(host, &output.space, keys)),
+        TargetKeys::Child(keys) => Box::new(child::ChildTarget::new(host, &output.space, health, keys)),
+        TargetKeys::Republish(keys) => Box::new(republish::RepublishTarget::new(host, &output.space, keys)),
         TargetKeys::Mqtt(keys) => {
             Box::new(bridge::BridgeTarget::new(host, output, health, (keys, &secrets), dialer))
         }

@@ -18,8 +18,8 @@ use crate::actors::space::table::Spaces;
 use crate::actors::space::{Space, UnstoredMessage};
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::Catalog;
 use crate::domain::catalog::command::SetPermanent;
+use crate::domain::catalog::{Catalog, Command, Rejection};
 use crate::domain::memory::MemoryUse;
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
@@ -27,8 +27,8 @@ use crate::domain::queue::once::PublishTag;
 use crate::domain::session::SessionId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
-use crate::store::queues::Queues;
 use crate::store::queues::destinations::partitions_of_topic;
+use crate::store::queues::{QueueAllowance, Queues};
 use crate::store::{Barrier, CatalogHandle, StoreError, Urgency, isolation};
 
 /// A message that goes through the Raft log, or does not come from a connection.
@@ -54,6 +54,15 @@ impl OwnedMessage {
         let publisher = self.origin.map(OutboxSlot::from);
         OutgoingMessage { retain, publisher, ..OutgoingMessage::new(&self.payload, properties, self.qos) }
     }
+}
+
+/// What must hold for a message to be stored.
+#[derive(Clone, Copy)]
+pub struct StoreConditions<'a> {
+    /// The allowance that must have room for the queued copies.
+    pub allowance: &'a QueueAllowance,
+    /// The version that the topic must have, as in [`Command::ReplaceStored`].
+    pub version: Option<u64>,
 }
 
 /// Sends messages from any thread.
@@ -120,6 +129,20 @@ impl Dispatcher {
         message: OwnedMessage,
         done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
+        let conditions = StoreConditions { allowance: &space.queue_allowance, version: None };
+        self.store_if(conditions, space, publisher, topic, message, done);
+    }
+
+    /// As [`Self::store`], with explicit conditions.
+    pub fn store_if(
+        self: &Arc<Self>,
+        StoreConditions { allowance, version }: StoreConditions<'_>,
+        space: &Space,
+        publisher: &Principal,
+        topic: &CanonicalTopic,
+        message: OwnedMessage,
+        done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
+    ) {
         let OwnedMessage { payload, properties, qos, origin, tag, urgency } = message;
         let message = SetPermanent {
             space: space.id.clone(),
@@ -134,22 +157,26 @@ impl Dispatcher {
             publisher: publisher.device().filter(|_| topic.is_custom()).cloned(),
         };
         let checked = isolation::check_spool_share(&self.catalog, &self.queues, &*self.spaces, &message);
-        let check_queues = |()| match self.full_partition(space, publisher, &message.topic, &message.payload)
-        {
-            Some(_) => Err(space.queue_allowance.rejection().into()),
-            None => Ok(()),
+        let check_queues = |()| {
+            let full = self.partition_over(allowance, space, publisher, &message.topic, &message.payload);
+            full.map_or(Ok(()), |_| Err(allowance.rejection().into()))
         };
         if let Err(error) = checked.and_then(check_queues) {
             self.messages_not_stored.fetch_add(1, Ordering::Relaxed);
             return done(Err(error));
         }
         let counting = Arc::clone(self);
-        self.catalog.set_permanent_async(message, urgency, move |result| {
-            if result.is_err() {
+        let on_done = move |result: Result<(), StoreError>| {
+            // A version conflict loses nothing, because the caller tries again.
+            if !matches!(result, Ok(()) | Err(StoreError::Rejected(Rejection::OtherVersion { .. }))) {
                 counting.messages_not_stored.fetch_add(1, Ordering::Relaxed);
             }
-            done(result.map(|_| ()));
-        });
+            done(result);
+        };
+        match version {
+            None => self.catalog.set_permanent_async(message, urgency, on_done),
+            Some(version) => self.catalog.submit(&Command::ReplaceStored(message, version), urgency, on_done),
+        }
     }
 
     /// A stored message also goes to the queues of its subscribers. Returns a partition in which the space has no room
@@ -161,7 +188,18 @@ impl Dispatcher {
         topic: &str,
         payload: &[u8],
     ) -> Option<u16> {
-        let has_room = |partitions| space.queue_allowance.allows(|| self.queues.disk_room(partitions));
+        self.partition_over(&space.queue_allowance, space, publisher, topic, payload)
+    }
+
+    fn partition_over(
+        &self,
+        allowance: &QueueAllowance,
+        space: &Space,
+        publisher: &Principal,
+        topic: &str,
+        payload: &[u8],
+    ) -> Option<u16> {
+        let has_room = |partitions| allowance.allows(|| self.queues.disk_room(partitions));
         if has_room(u64::MAX) || payload.is_empty() {
             return None;
         }

@@ -89,6 +89,9 @@ pub struct Space {
     pub traffic: Arc<Traffic>,
     /// Whether the space's queues may grow.
     pub queue_allowance: Arc<QueueAllowance>,
+    /// The allowance for the records of outputs that publish into this space. It ignores the backlogs of such outputs,
+    /// which can shrink only by publishing.
+    pub draining_allowance: QueueAllowance,
     /// Decides which of the registry's or broker's own sessions may publish their last will.
     pub namesakes: namesakes::Namesakes,
     /// The monitoring messages that are due for this node's applications.
@@ -129,6 +132,7 @@ impl Space {
             groups,
             traffic: Arc::default(),
             queue_allowance: Arc::default(),
+            draining_allowance: QueueAllowance::default(),
             namesakes: namesakes::Namesakes::default(),
             presence: presence::PresenceUpdates::default(),
             last_unstored: Mutex::default(),

@@ -72,6 +72,8 @@ fn strings_and_bytes_are_taken_apart() {
     check_examples(
         4,
         &[
+            ("'Küche a b'.replace(' ', '-').replace('ü', 'ue').replace('x', 'y')", json!("Kueche-a-b")),
+            ("['aaa'.replace('aa', ''), 'xé'.replace('', '.')]", json!(["a", ".x.é."])),
             ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
             ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
             ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
@@ -220,6 +222,7 @@ fn unknown_or_unbounded_constructs_are_rejected_with_their_position() {
         ("json.t >\n  limit", "line 2, column 3: unknown variable limit"),
         ("json.t > ", "line 1, column 10: Syntax error"),
         ("device.nme", "line 1, column 7: device has no nme"),
+        ("text.replace('a')", "line 1, column 13: replace must be called as STRING.replace(OLD, NEW)"),
         ("text.split()", "line 1, column 11: split must be called as STRING.split(SEPARATOR)"),
         ("parse_time(text, 'Berlin')", "line 1, column 18: unknown time zone"),
         ("now()", "line 1, column 4: unknown function now"),
