@@ -34,6 +34,7 @@ export async function outputPage({ id, name, signal }) {
   let output = await get(path, {}, signal);
   const [head, body] = [make('div.head', make('h1', output.name)), make('div.stack.output')];
   const [warnings, status, keys] = [make('div.stack'), make('div'), make('div')];
+  const ignored = make('div');
   const outcome = make('div', { role: 'status' });
   const refresh = async () => {
     try {
@@ -47,18 +48,21 @@ export async function outputPage({ id, name, signal }) {
   };
   const buttons = mayEdit() ? actions(() => output, refresh, outcome) : undefined;
   const dead = mayReadMessages() ? deadLetters(path, refresh, signal) : undefined;
-  const parts = [warnings, outcome, make('div.columns', status, keys), dead?.node];
-  const [showWarnings, showStatus, showKeys] = [warnings, status, keys].map(whenChanged);
+  const parts = [warnings, outcome, make('div.columns', status, keys), ignored, dead?.node];
+  const [showWarnings, showStatus, showKeys, showIgnored] = [warnings, status, keys, ignored].map(whenChanged);
   const draw = () => {
     const { status: now, ...rest } = output;
-    showWarnings([now.complaints, now.topicWarnings, now.silentNodes, now.silentPartitions, staleSince], () => [
+    const texts = [...now.topicWarnings, ...(now.settingWarnings ?? [])];
+    showWarnings([now.complaints, texts, now.silentNodes, now.silentPartitions, staleSince], () => [
       staleSince && make('p.warning', t('outputs.stale')),
-      now.topicWarnings.map((warning) => make('p.warning', warning)),
+      texts.map((warning) => make('p.warning', warning)),
       now.complaints.map(complaintText).map((complaint) => make('p.warning', t('output.own_complaint', { complaint }))),
       unanswered([now]),
     ]);
     showStatus(now, () => statusCard(now));
     showKeys(rest, () => [outputKeys(output), about(output)]);
+    ignored.hidden = !now.ignoredNames?.length;
+    showIgnored(now.ignoredNames, () => ignoredCard(now));
     buttons?.update(now);
     dead?.update(now.dead);
     // At first, and if the output was deleted and is there again.
@@ -111,6 +115,16 @@ function statusCard(status) {
     ]),
     make('p.hint', t('output.counted')),
   );
+}
+
+/** @param {Status} status */
+function ignoredCard({ ignoredNames = [] }) {
+  const rows = ignoredNames.map(({ name, reason, publisherId, time }) => {
+    const source = make('span.soft', ' · ', when(time), publisherId && ` · ${t('publisher')}: ${publisherId}`);
+    return make('li', make('div', make('code', name || '–'), source, make('p.soft', reason)));
+  });
+  const hint = make('p.hint', t('output.ignored_names_hint'));
+  return make('section.card', make('h2', t('output.ignored_names')), make('ul.rows', rows), hint);
 }
 
 /** @param {Output} output */

@@ -63,13 +63,14 @@ function nothing(isOneSpace) {
  * @param {Output} output
  * @returns {[string, string]}
  */
-function targetOf({ http, postgres, influx, kafka, mqtt, child }) {
+function targetOf({ http, postgres, influx, kafka, mqtt, child, republish }) {
   /** @param {string} url */
   const short = (url) => url.replace(/^\w+:\/\//, '');
   if (http) return ['HTTP', short(http.url)];
   if (postgres) return ['PostgreSQL', postgres.table];
   if (influx) return ['InfluxDB', short(influx.url)];
   if (kafka) return ['Kafka', kafka.topic];
+  if (republish) return [t('output.republish'), republish.topic];
   if (child) return [t('output.child'), `${child.topic} · ${child.via}`];
   return mqtt ? ['MQTT', short(mqtt.url)] : ['–', ''];
 }

@@ -43,6 +43,7 @@ function targetInputs(inputs) {
   const url = (target, example) => inputs.text(`${target}.url`, { label: 'URL', example });
   /** @param {string} target */
   const ca = (target) => inputs.text(`${target}.tls.ca.pem`, { label: t('editor.ca'), hint: t('editor.ca_hint') }, 2);
+  const payload = { label: t('editor.payload'), hint: t('editor.payload_hint'), example: 'json.object' };
   const mechanisms = ['plain', 'scram-sha-256', 'scram-sha-512'];
   return {
     http: [
@@ -105,6 +106,18 @@ function targetInputs(inputs) {
         hint: t('editor.child_via_hint'),
         example: 'hub={id}',
       }),
+      inputs.text('child.payload', payload, 1),
+      inputs.checkbox('child.merge', { label: t('editor.merge'), hint: t('editor.merge_hint') }),
+      inputs.checkbox('child.sourceProperties', { label: t('editor.source'), hint: t('editor.source_hint') }),
+    ],
+    republish: [
+      inputs.text('republish.topic', {
+        label: t('editor.republish_topic'),
+        hint: t('editor.republish_topic_hint'),
+        example: "'alerts/' + device.name",
+      }),
+      inputs.text('republish.payload', payload, 1),
+      inputs.checkbox('republish.retain', { label: t('editor.retain'), hint: t('editor.retain_hint') }),
     ],
   };
 }
@@ -147,7 +160,7 @@ export function outputForm(stored) {
   const other = otherSettings(inputs.remaining);
   const targetNodes = make('div.stack');
   const showTarget = () => fill(targetNodes, nodesOf(targets[kind.value]));
-  const kinds = { ...TARGETS, child: t('output.child') };
+  const kinds = { ...TARGETS, child: t('output.child'), republish: t('output.republish') };
   const storedKind = Object.keys(kinds).find((key) => key in stored);
   const kind = choice(Object.entries(kinds), storedKind ?? 'http', { onchange: showTarget });
   showTarget();
@@ -168,7 +181,7 @@ export function outputForm(stored) {
   const readForPreview = async () => {
     const settings = await read();
     const { url, brokers } = settings[kind.value];
-    if (kind.value === 'child' || url || brokers?.length > 0) return settings;
+    if (!(kind.value in TARGETS) || url || brokers?.length > 0) return settings;
     delete settings[kind.value];
     return { ...settings, http: { url: 'https://example.invalid' } };
   };

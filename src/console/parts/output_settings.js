@@ -114,6 +114,19 @@ export class Inputs {
   }
 
   /**
+   * @param {string} path
+   * @param {Texts} texts
+   * @returns {Input}
+   */
+  checkbox(path, { label, hint }) {
+    const checked = Boolean(take(this.remaining, path));
+    const control = make('input', { type: 'checkbox', checked });
+    const node = labelled(path, { label, hint }, control);
+    node.querySelector('label').replaceWith(make('label.check', control, label));
+    return { path, node, read: () => control.checked || undefined };
+  }
+
+  /**
    * The server never returns a secret, so an empty input keeps the stored one.
    * @param {string} path
    * @param {Texts} texts

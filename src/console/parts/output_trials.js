@@ -12,7 +12,16 @@ import { outputPath } from './outputs.js';
 /** @typedef {import('./outputs.js').Output} Output */
 /** @typedef {{node: string, ok: boolean, step: string, problem: string}} NodeTest */
 /** @typedef {{name: string, ignored: string}} Child */
-/** @typedef {{records: string[], children?: Child[], skipped: string, error: string, missingKeys: string[]}} Preview */
+/**
+ * @typedef {object} Preview
+ * @property {string[]} records
+ * @property {Child[]} [children]
+ * @property {string[]} [topics]
+ * @property {string[]} [settingWarnings]
+ * @property {string} skipped
+ * @property {string} error
+ * @property {string[]} missingKeys
+ */
 
 const RECORDS_SHOWN = 20;
 
@@ -76,12 +85,14 @@ const childLine = ({ name, ignored }) =>
  * Records are shown as they are: laying JSON out anew would round its large integers.
  * @param {Preview} preview
  */
-export const previewResult = ({ records, children = [], skipped, error, missingKeys }) => [
+export const previewResult = ({ records, children = [], topics = [], settingWarnings, skipped, error, missingKeys }) => [
+  settingWarnings?.map((warning) => make('p.warning', warning)),
   error && make('p.failure', t('output.preview_dead', { error })),
   skipped && make('p.warning', t('output.preview_skipped', { reason: skipped })),
   records.length > 0 && make('p.strong', t('output.records', { n: records.length })),
   records.slice(0, RECORDS_SHOWN).flatMap((record, index) => [
     children[index] && childLine(children[index]),
+    topics[index] && make('p', t('output.republished', { topic: topics[index] })),
     make('pre.payload', { tabindex: '0' }, record),
   ]),
   records.length > RECORDS_SHOWN && make('p.hint', t('sessions.more', { n: RECORDS_SHOWN })),

@@ -28,6 +28,8 @@ import { silence } from './queues.js';
  * @property {string} problem
  * @property {string[]} complaints
  * @property {string[]} topicWarnings
+ * @property {string[]} [settingWarnings]
+ * @property {{name: string, reason: string, publisherId: string, time: string}[]} [ignoredNames]
  * @property {number[]} silentPartitions
  * @property {string[]} silentNodes
  */
@@ -47,6 +49,7 @@ import { silence } from './queues.js';
  * @property {{brokers: string[], topic: string}} [kafka]
  * @property {{url: string}} [mqtt]
  * @property {{topic: string, via: string}} [child]
+ * @property {{topic: string}} [republish]
  */
 
 /** @typedef {{registryId: string, registryName: string, stream: string}} UnservedExport */
