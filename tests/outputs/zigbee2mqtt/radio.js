@@ -7,7 +7,7 @@ const { EventEmitter } = require("events");
 
 const [directory, address, user] = process.argv.slice(2);
 const password = process.env.MQTT_PASSWORD;
-const plugs = ["plug", "fan"].map((name, at) => ({ name, address: at + 1, ieee: `0x000000000000000${at + 2}`, on: 0 }));
+const plugs = ["plug", "fan"].map((name, at) => ({ name, address: at + 1, ieee: `0x00124b000000000${at + 2}`, on: 0 }));
 const COORDINATOR = "0x0000000000000001";
 const isDead = (plug) => fs.existsSync(`${directory}/${plug.name}.dead`);
 
@@ -20,7 +20,7 @@ fs.writeFileSync(`${directory}/database.db`,
   [row("Coordinator", COORDINATOR, 0), ...plugs.map((it) => row("Router", it.ieee, it.address, model))].join("\n"));
 fs.writeFileSync(`${directory}/configuration.yaml`, JSON.stringify({
   version: 5,
-  mqtt: { server: `mqtt://${address}`, user, password, base_topic: `z2m/${user}` },
+  mqtt: { server: `mqtt://${address}`, user, password, base_topic: `z2m/${user}`, include_device_information: true },
   ota: { disable_automatic_update_check: true },
   frontend: { enabled: false },
   availability: { enabled: true },
