@@ -28,10 +28,13 @@ from stage import Stage
 IN_FLIGHT = 256
 PUBACK_BYTES = 4
 CPU_RATIO_MAX = 3
+MERGE_RATIO_MAX = 1.5
 CHILDREN_MAX = 1_000_000
 ROUND_MAX_S = 600
 STATE = b'{"firmware":"2.1","interval":900,"battery":87,"rssi":-71,"reading":%d,"series":%d}'
-OUTPUT = {"name": "children", "topics": ["up/+"], "child": {"name": "levels[1]", "topic": "state", "via": "hub={id}"}}
+CHILD = {"name": "levels[1]", "topic": "state", "via": "hub={id}"}
+OUTPUT = {"name": "children", "topics": ["up/+"], "child": CHILD}
+MERGING_OUTPUT = {"name": "merged", "topics": ["merge/+"], "child": {**CHILD, "merge": True}}
 
 
 class Site:
@@ -41,7 +44,8 @@ class Site:
         self.cluster, self.size = Cluster(stage, "0"), size
         login = {"passwords": {"main": {"hash": cheap_hash()}}}
         gateway = {"id": "gateway", **login}
-        Fleet(self.cluster, size).found({"rules": [{"publish": ["up/+"]}], "devices": [gateway], "outputs": [OUTPUT]})
+        rules = [{"publish": ["up/+", "merge/+"]}]
+        Fleet(self.cluster, size).found({"rules": rules, "devices": [gateway], "outputs": [OUTPUT, MERGING_OUTPUT]})
         self.cluster.grow(3)
         # The first REST call has one-time costs, which no row should include.
         self.is_drained()
@@ -76,11 +80,12 @@ class Site:
         client.close()
 
     def is_drained(self) -> bool:
-        return int(self.cluster.nodes[0].api("spaces/meters/outputs/children")["status"]["waiting"]) == 0
+        return all(int(it["status"]["waiting"]) == 0 for it in self.cluster.nodes[0].api("outputs")["outputs"])
 
-    def report_for_children(self, series: int) -> Row:
-        topics = [f"up/{device_id(number * STRIDE % self.size)}" for number in range(self.size)]
-        with measured(self.cluster, "a state for each child") as row:
+    def report_for_children(self, series: int, merges: bool = False) -> Row:
+        prefix, title = ("merge", "a merged state for each child") if merges else ("up", "a state for each child")
+        topics = [f"{prefix}/{device_id(number * STRIDE % self.size)}" for number in range(self.size)]
+        with measured(self.cluster, title) as row:
             self.publish(topics, series)
             wait_for(self.is_drained, ROUND_MAX_S, "the output has published all states")
             row.count = self.size
@@ -107,6 +112,10 @@ def sleeping_device_bytes(program: pathlib.Path, size: int) -> float:
         return site.bytes_per_meter()
 
 
+def cpu_ratio(rows: list[Row], baselines: list[Row]) -> float:
+    return statistics.median(row.cpu_s / baseline.cpu_s for row, baseline in zip(rows, baselines, strict=True))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=pathlib.Path)
@@ -122,11 +131,17 @@ def main() -> int:
         site = Site(stage, size, has_passwords=False)
         first = site.report_for_children(0)
         child_bytes = site.bytes_per_meter()
-        rounds = [(site.report_for_children(it + 1), site.report_for_itself(it + 1)) for it in range(arguments.rounds)]
-    ratio = statistics.median(children.cpu_s / own.cpu_s for children, own in rounds)
-    wait_s = max(row.waits_s["live"] for row in [first, *(children for children, _ in rounds)])
+        replaced, merged, own = [], [], []
+        for series in range(1, arguments.rounds + 1):
+            replaced.append(site.report_for_children(series))
+            # Another series, through the same node.
+            merged.append(site.report_for_children(series + 10 * len(site.ports), merges=True))
+            own.append(site.report_for_itself(series))
+    ratio, merge_ratio = cpu_ratio(replaced, own), cpu_ratio(merged, replaced)
+    wait_s = max(row.waits_s["live"] for row in [first, *replaced, *merged])
     results = [
         ("CPU of a child's state, relative to a device's own", ratio, CPU_RATIO_MAX),
+        ("CPU of a merged state, relative to a replaced one", merge_ratio, MERGE_RATIO_MAX),
         ("kB per child and node", child_bytes / 1000, sleeping_device_bytes(program, size) / 1000),
         ("longest wait of a live message, ms", wait_s * 1000, LIVE_DELAY_MAX_S * 1000),
     ]

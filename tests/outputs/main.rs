@@ -114,7 +114,9 @@ cases!(bridge in bridge {
 cases!(bridge_replies in bridge_replies { copied_properties(mosquitto), ring_with_fields });
 cases!(bridge_filters in bridge_filters { widened_filter(mosquitto) });
 
-cases!(children in children { who_may_report, bad_records_and_backlogs, what_operators_see });
+cases!(children in children { who_may_report, bad_records_and_backlogs, backlogs_over_the_quota });
+cases!(merging in merging { partial_reports, ignored_names });
+cases!(republish in republish { topics_and_loops, configs });
 cases!(gateway_recipes in gateway_recipes { as_printed });
 
 cases!(recipes in recipes {

@@ -18,6 +18,10 @@ def child(via="hub={name}", topic="state", name="levels[1]", **keys):
     return {"topics": ["up/+"], "child": {"name": name, "topic": topic, "via": via}} | keys
 
 
+def with_keys(output, **child_keys):
+    return output | {"child": output["child"] | child_keys}
+
+
 def device(name, **labels):
     return {"id": f"{name}-id", "name": name, "labels": labels}
 
@@ -25,8 +29,8 @@ def device(name, **labels):
 class Site(Plant):
     """`pump-1`, whose ID is `d1`, is the gateway of `lamp` and `fan`."""
 
-    def __init__(self, stage, *devices, **settings):
-        super().__init__(stage, Node(stage, settings=settings).up())
+    def __init__(self, stage, *devices, node=None, **settings):
+        super().__init__(stage, node or Node(stage, settings=settings).up())
         self.registry["rules"] = [{"devices": {"type": it}, "publish": ["#"]} for it in ("device", "user", "service")]
         self.registry["devices"] += [device("lamp", hub="pump-1"), device("fan", hub="pump-1"), *devices]
 
@@ -176,6 +180,9 @@ INVALID = [
     (child(topics=[]), "topics: must be given"),
     (child(format="raw"), "format: cannot be combined"),
     (child(stream="s"), "stream: cannot be combined"),
+    (with_keys(child(topic="events"), merge=True), "child.merge: needs a state topic"),
+    (with_keys(child(fields={"a": "1"}), payload="json"), "child.payload: cannot be combined"),
+    (with_keys(child(), payload="item"), "child.payload: "),
     (child(name="nothing"), "child.name: "),
     *((child(**{key: ""}), f"missing field `{key}`") for key in ("name", "topic", "via")),
     *((child(it), "child.via: ") for it in ("hub", "hub=x", "={id}", "a={label.a}", "a={label.}", "a={client_id}")),
@@ -254,25 +261,41 @@ def records_share_commits(stage):
         same(reader.heard(), [(f"$devices/{name}-id/state", b"%d" % number) for number, name in enumerate(children)])
 
 
-def full_queues(stage):
-    """Records wait while their subscribers' queues are over the quota, and then arrive in order."""
+def backlogs_over_the_quota(stage):
+    """An output whose backlog had filled the queue quota never drained. Other queues must still stop its records."""
     site = Site(stage)
-    site.apply(out=child(topic="events"))
-    reader = site.connect(REGISTRY, is_kept=True).subscribe("$devices/lamp-id/events")
-    payloads = [b"%1000d" % number for number in range(600)]
-    with site.paused():
-        site.client().publish(*payloads, topic="up/lamp")
-        site.node.run("quota", "set", "default", "--queue-bytes", "100KiB")
+    outputs = {
+        "out": child(topic="events"),
+        "states": with_keys(child(), merge=True, payload="{'n': json}"),
+        "copies": {"topics": ["up/lamp"], "republish": {"topic": "'copy'"}},
+    }
+    site.apply(**outputs)
+    hub, reader = site.client(), site.connect(REGISTRY, is_kept=True).subscribe("$devices/lamp-id/#", "copy")
+    offline = {"client_id": "slow", "is_kept": True}
+    site.connect(REGISTRY, **offline).subscribe("ballast").leave()
+    payloads = [b"%10000d" % number for number in range(20)]
+    for name in outputs:
+        site.node.run("output", "pause", name)
+    hub.publish(*payloads, topic="ballast")
+    hub.publish(*payloads, topic="up/lamp")
+    site.node.run("quota", "set", "default", "--queue-bytes", "100KiB")
+    until(lambda: not hub.try_publish("ballast"), "the quota applies")
+    for name in outputs:
+        site.node.run("output", "resume", name)
+        site.until_status(name, state="retrying", sent=0, dead=0)
+        site.node.run("output", "pause", name)
 
-        def is_full():
-            packet = site.client().send(b"", "up/stranger")
-            return until(lambda: site.client().answers.get(packet), "a PUBACK").is_failure
-
-        until(is_full, "the quota applies")
-    site.until_status(state="retrying", dead=0)
-    site.node.run("quota", "set", "default", "--queue-bytes", "100MiB")
-    site.until_status(waiting=0, sent=len(payloads), dead=0)
-    until(lambda: without_repeats(it for _, it in reader.heard()) == payloads, "all events in order")
+    # Each backlog alone exceeds the quota.
+    site.connect(REGISTRY, **offline).message(payloads[-1])
+    for name in outputs:
+        assert not hub.try_publish("ballast")
+        site.node.run("output", "resume", name)
+        site.until_status(name, waiting=0, sent=len(payloads), dead=0)
+    reader.until_heard("$devices/lamp-id/state", b'{"n":19}')
+    for topic in ("$devices/lamp-id/events", "copy"):
+        reader.until_heard(topic, payloads[-1])
+        same(without_repeats(payload for it, payload in reader.heard() if it == topic), payloads)
+    until(lambda: hub.try_publish("ballast"), "devices can publish again")
 
 
 def previous_release(stage):
@@ -287,4 +310,5 @@ def previous_release(stage):
     stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
     site.node.run("export", "--out", "exported")
     assert "must be exactly one of" in site.node.run("apply", "-f", "exported", code=1)
-    same(site.node.rest("GET", f"{OUTPUTS}/out")[1]["child"], child()["child"])
+    defaults = {"merge": False, "payload": "", "sourceProperties": False}
+    same(site.node.rest("GET", f"{OUTPUTS}/out")[1]["child"], child()["child"] | defaults)

@@ -199,12 +199,52 @@ def child_target(stage):
     browser.press("Run preview")
     browser.says("Would be published as lamp")
     browser.says("the registry has no device with this name")
+    browser.named("input", "Merge into the state").click()
     check_appearance(browser, "child-editor")
     browser.press("Create")
     browser.heading("out")
-    site.client().publish([{"name": "lamp"}], topic="up/all")
+    site.client().publish([{"name": "lamp"}, {"name": MARKUP}, {"name": "x" * 200}], topic="up/all")
+    browser.says("Recently ignored names")
+    browser.says(MARKUP)
+    check_appearance(browser, "ignored-names")
+    assert site.node.json("output", "get", "out")["child"]["merge"]
     until(lambda: site.node.json("device", "why", "lamp")["reason"] == "VIA_GATEWAY", "the report")
     for page in ("devices", "devices/lamp-id"):
         browser.open(page)
         browser.says("Via gateway")
         check_appearance(browser, page.replace("/", "-"))
+
+
+def republish_target(stage):
+    site = Site(stage)
+    site.apply()
+    browser = signed_in(site)
+    browser.open("outputs")
+    browser.press("New output")
+    choose(browser, "Type", "republish")
+    entries = {
+        "Name": "out",
+        "Topic filters": "up",
+        "Topic expression": "'alerts/' + text",
+        "Payload expression": "device.name",
+        "Topic": "up",
+        "Publisher": "pump-1",
+        "Payload": MARKUP,
+    }
+    for label, text in entries.items():
+        browser.write(label, text)
+    browser.named("input", "Retain the messages").click()
+    browser.press("Run preview")
+    browser.says(f"Would be published to alerts/{MARKUP}")
+    browser.says("a publisher can choose topic levels")
+    check_appearance(browser, "republish-editor")
+    browser.press("Create")
+    browser.heading("out")
+    browser.says("a publisher can choose topic levels")
+    browser.press("Edit")
+    browser.press("Save")
+    browser.heading("out")
+    expected = {"topic": "'alerts/' + text", "payload": "device.name", "retain": True}
+    same(site.node.json("output", "get", "out")["republish"], expected)
+    browser.open("outputs")
+    browser.says("Republish")
