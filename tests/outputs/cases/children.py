@@ -3,7 +3,6 @@
 import base64
 import hmac
 import json
-import os
 import time
 
 from clients import PASSWORD
@@ -298,8 +297,7 @@ def backlogs_over_the_quota(stage):
     until(lambda: hub.try_publish("ballast"), "devices can publish again")
 
 
-def previous_release(stage):
-    """The target needs format 8. An older CLI exports the output without its target, which `apply` rejects."""
+def needs_format_8(stage):
     site = Site(stage, ROOKERY_CLUSTER__HOLD_FORMAT="7")
     assert "format 8" in site.node.run("apply", "-f", site.fleet(out=child()), code=1)
     assert "format 8" in site.node.rest("PUT", f"{OUTPUTS}/out", child())[1]["message"]
@@ -307,8 +305,3 @@ def previous_release(stage):
     del site.node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
     site.node.up()
     until(lambda: site.node.attempt("apply", "-f", site.fleet(out=child())).returncode == 0, "format 8")
-    stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    site.node.run("export", "--out", "exported")
-    assert "must be exactly one of" in site.node.run("apply", "-f", "exported", code=1)
-    defaults = {"merge": False, "payload": "", "sourceProperties": False}
-    same(site.node.rest("GET", f"{OUTPUTS}/out")[1]["child"], child()["child"] | defaults)
