@@ -1,11 +1,14 @@
 //! Maps Raft IDs to node names for logs and other messages, because operators know their nodes by name.
 //!
 //! Like the logger, the map is global to the process. Tests that run several clusters in one process share it, so
-//! only text may depend on it. Removed nodes keep their entries, since Raft IDs are never reused.
+//! only text may depend on it. Raft IDs are never reused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+
+/// Log lines and cluster events still mention a node after its removal.
+const REMOVED_NAMES_MAX: usize = 256;
 
 static NAMES: Mutex<BTreeMap<u64, String>> = Mutex::new(BTreeMap::new());
 
@@ -13,6 +16,13 @@ static NAMES: Mutex<BTreeMap<u64, String>> = Mutex::new(BTreeMap::new());
 pub(crate) fn record(node_id: u64, name: &str) {
     if !name.is_empty() {
         NAMES.lock().insert(node_id, name.to_owned());
+    }
+}
+
+/// Forgets the names of all but the newest removed nodes.
+pub(crate) fn forget_removed(removed: &BTreeSet<u64>) {
+    if let Some(newest_forgotten) = removed.iter().nth_back(REMOVED_NAMES_MAX) {
+        NAMES.lock().retain(|node_id, _| node_id > newest_forgotten || !removed.contains(node_id));
     }
 }
 

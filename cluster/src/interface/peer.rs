@@ -28,6 +28,9 @@ pub trait PeerService: Send + Sync + 'static {
     /// after deciding to wait for this call.
     fn link_changed(&self, node_id: u64);
 
+    /// Called when the node has left the cluster permanently, after its link has ended. Must not block.
+    fn node_removed(&self, _node_id: u64) {}
+
     /// Handles a request that another node sent with [`crate::ClusterNode::ask`].
     fn answer(&self, from: u64, question: Bytes) -> BoxFuture<Result<Bytes, String>>;
 }

@@ -181,7 +181,7 @@ impl Links {
         self.inner.peers.get(node_id)?.send(chunk)
     }
 
-    /// The backlog to the node. Takes no lock.
+    /// The backlog to the node.
     #[must_use]
     pub fn load(&self, node_id: u64) -> LinkLoad {
         self.inner.peers.get(node_id).map(|peer| peer.load()).unwrap_or_default()
@@ -190,7 +190,7 @@ impl Links {
     /// The statistics of every link, including links to nodes without an epoch.
     #[must_use]
     pub fn statistics(&self) -> Vec<LinkStatistics> {
-        self.inner.peers.iter().map(|peer| peer.statistics()).collect()
+        self.inner.peers.all().iter().map(|peer| peer.statistics()).collect()
     }
 
     /// The members to which this node has had no working link for more than a second. Covers all members that have ever
@@ -201,7 +201,7 @@ impl Links {
         let timeout_ns = u64::try_from(UNREACHABLE_AFTER.as_nanos()).unwrap_or(u64::MAX);
         let now_ns = now_ns();
         let is_unreachable = |peer: &&Arc<peer::LinkPeer>| peer.is_unreachable(now_ns, timeout_ns);
-        self.inner.peers.iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
+        self.inner.peers.all().iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
     }
 
     /// Starts the sender tasks on the current runtime. Call once, when the node has its identity.
@@ -230,13 +230,28 @@ impl Links {
         self.retarget(&mut changing);
     }
 
+    /// Releases the sender task and the buffers of each removed node whose link [`Self::nodes_changed`] has ended.
+    pub(crate) fn forget_removed(&self, removed: &BTreeSet<u64>) {
+        let mut changing = self.inner.changing.lock();
+        let Some(context) = self.inner.context.get() else { return };
+        for node_id in self.inner.peers.all().iter().map(|peer| peer.node_id) {
+            if removed.contains(&node_id) && !self.inner.table.borrow().contains(node_id) {
+                if let Some(task) = changing.tasks.remove(&node_id) {
+                    task.abort();
+                }
+                self.inner.peers.remove(node_id);
+                context.service.node_removed(node_id);
+            }
+        }
+    }
+
     /// Closes all connections permanently. Queued chunks are neither sent nor reported as ended, which could be
     /// mistaken for delivery.
     pub(crate) fn close(&self) {
         let mut changing = self.inner.changing.lock();
         changing.is_closed = true;
         std::mem::take(&mut changing.tasks).into_values().for_each(|task| task.abort());
-        self.inner.peers.iter().for_each(|peer| peer.cut());
+        self.inner.peers.all().iter().for_each(|peer| peer.cut());
     }
 
     /// Starts missing sender tasks, and resets each link whose epochs differ from the table.
@@ -245,12 +260,12 @@ impl Links {
         let targets = self.inner.table.borrow().targets(context.own_id);
         for node_id in targets.keys().filter(|_| !changing.is_closed) {
             changing.tasks.entry(*node_id).or_insert_with(|| {
-                let peer = Arc::clone(self.inner.peers.get_or_add(*node_id));
+                let peer = self.inner.peers.get_or_add(*node_id);
                 let sending = task::essential("link sender", sender::run(Arc::clone(context), peer));
                 context.runtime.spawn(sending.boxed()).abort_handle()
             });
         }
-        for peer in self.inner.peers.iter() {
+        for peer in self.inner.peers.all() {
             let target = targets.get(&peer.node_id).copied();
             if let Some(ended) = peer.end_unless(target) {
                 if ended.could_send {

@@ -59,7 +59,7 @@ impl Link for LinkService {
         if caller == context.own_id {
             return Err(Status::invalid_argument("the caller claims to be this node"));
         }
-        let peer = Arc::clone(self.links.inner.peers.get_or_add(caller));
+        let peer = self.links.inner.peers.get_or_add(caller);
         let mut number = 0;
         peer.newest_stream.send_modify(|newest| {
             *newest += 1;

@@ -1,7 +1,9 @@
 //! The node epochs against which links are validated, and the list of peers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::intake::EpochPair;
 use super::peer::LinkPeer;
@@ -11,7 +13,7 @@ use super::peer::LinkPeer;
 pub(crate) struct EpochTable {
     /// Current epochs; 0 for a node that has none at the moment.
     epochs: BTreeMap<u64, u64>,
-    /// The latest epoch of each node, ended or not.
+    /// The latest epoch of each node, ended or not. Removed nodes stay, so that their epochs remain fenced.
     latest: BTreeMap<u64, u64>,
 }
 
@@ -34,6 +36,11 @@ impl EpochTable {
             let latest = self.latest.entry(*node_id).or_default();
             *latest = (*latest).max(*epoch);
         }
+    }
+
+    /// Whether the node is one that all others keep a link to.
+    pub(crate) fn contains(&self, node_id: u64) -> bool {
+        self.epochs.contains_key(&node_id)
     }
 
     /// The epochs for each outgoing link of node `own`, by peer.
@@ -70,42 +77,25 @@ impl EpochTable {
     }
 }
 
-/// An append-only linked list of all peers that ever had a link, readable without a lock. Nodes are few and IDs are
-/// never reused, so a linear search is cheap and nothing needs to be removed.
+/// The peers that have a link, by node ID. The lock is never held across a callback.
 #[derive(Debug, Default)]
-pub(crate) struct PeerList {
-    first: OnceLock<Box<PeerListItem>>,
-}
-
-#[derive(Debug)]
-struct PeerListItem {
-    peer: Arc<LinkPeer>,
-    next: OnceLock<Box<PeerListItem>>,
-}
+pub(crate) struct PeerList(RwLock<BTreeMap<u64, Arc<LinkPeer>>>);
 
 impl PeerList {
-    /// The node, if it ever had a link.
-    pub(crate) fn get(&self, node_id: u64) -> Option<&Arc<LinkPeer>> {
-        self.iter().find(|peer| peer.node_id == node_id)
+    pub(crate) fn get(&self, node_id: u64) -> Option<Arc<LinkPeer>> {
+        self.0.read().get(&node_id).cloned()
     }
 
-    /// Returns the peer, adding it if necessary. Safe to call concurrently.
-    pub(crate) fn get_or_add(&self, node_id: u64) -> &Arc<LinkPeer> {
-        let mut slot = &self.first;
-        loop {
-            let new =
-                || Box::new(PeerListItem { peer: Arc::new(LinkPeer::new(node_id)), next: OnceLock::new() });
-            let entry = slot.get_or_init(new);
-            if entry.peer.node_id == node_id {
-                return &entry.peer;
-            }
-            slot = &entry.next;
-        }
+    pub(crate) fn get_or_add(&self, node_id: u64) -> Arc<LinkPeer> {
+        Arc::clone(self.0.write().entry(node_id).or_insert_with(|| Arc::new(LinkPeer::new(node_id))))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<LinkPeer>> {
-        let first = self.first.get().map(Box::as_ref);
-        std::iter::successors(first, |entry| entry.next.get().map(Box::as_ref)).map(|entry| &entry.peer)
+    pub(crate) fn remove(&self, node_id: u64) {
+        self.0.write().remove(&node_id);
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<LinkPeer>> {
+        self.0.read().values().cloned().collect()
     }
 }
 
@@ -144,9 +134,9 @@ mod tests {
     fn a_node_is_added_once() {
         let directory = PeerList::default();
         assert!(directory.get(3).is_none());
-        let added = Arc::clone(directory.get_or_add(3));
+        let added = directory.get_or_add(3);
         directory.get_or_add(7);
-        assert!(Arc::ptr_eq(&added, directory.get_or_add(3)));
-        assert_eq!(directory.iter().map(|peer| peer.node_id).collect::<Vec<_>>(), [3, 7]);
+        assert!(Arc::ptr_eq(&added, &directory.get_or_add(3)));
+        assert_eq!(directory.all().iter().map(|peer| peer.node_id).collect::<Vec<_>>(), [3, 7]);
     }
 }

@@ -15,7 +15,7 @@ use crate::interface::effects::Effects;
 use crate::interface::events::{ClusterEventKind, ClusterEvents};
 use crate::interface::formats::{Formats, WrittenFormat};
 use crate::interface::lease::{Lease, REMOVED};
-use crate::interface::node_names::node_label;
+use crate::interface::node_names::{self, node_label};
 use crate::interface::replica::NodeChange;
 use crate::link::Links;
 use crate::storage::local_member::LocalMember;
@@ -146,9 +146,12 @@ impl Applied {
         };
         self.lease.set_epoch(own, &reason);
         self.nodes.send_replace(Arc::new(nodes.clone()));
-        self.admission.set_removed(nodes.removed());
+        let removed = nodes.removed();
+        self.admission.set_removed(removed.clone());
+        node_names::forget_removed(&removed);
         if let Some(origin) = origin {
             self.links.nodes_changed(&nodes.epochs(origin));
+            self.links.forget_removed(&removed);
         }
         drop(changed_at);
         if let Some((change, reason)) = change {

@@ -255,3 +255,19 @@ async fn peer_requests_reach_the_application() {
     let answer = client.ask(AskRequest { question: Bytes::from_static(b"why") }).await.unwrap();
     assert_eq!(answer.into_inner().answer, "7 asks why");
 }
+
+/// A node kept a sender task and a list entry for every node that had ever left.
+#[tokio::test]
+async fn a_removed_node_leaves_no_task_and_no_peer() {
+    let (one, two) = pair().await;
+    one.send(2, "before");
+    until("both links work", || one.acknowledged(2) == 1 && two.is_connected(1)).await;
+    let peer = std::sync::Arc::downgrade(&one.links.inner.peers.get(2).unwrap());
+    one.links.forget_removed(&[2].into());
+    assert!(one.is_connected(2), "the node still has an epoch");
+    two.links.close();
+    one.applies(&[(1, 11)]);
+    one.links.forget_removed(&[2].into());
+    assert_eq!(one.links.statistics(), []);
+    until("no task holds the peer", || peer.strong_count() == 0).await;
+}

@@ -38,10 +38,15 @@ impl ElectionCopies {
         if frame_bytes > LARGE_APPEND_BYTES.get() {
             self.large_frame_at = Some(now);
         }
-        if self.large_frame_at.is_none_or(|at| now - at >= BEHIND_FOR) {
+        if !self.may_be_behind(now) {
             return Vec::new();
         }
         frame.items.iter().filter(|item| self.is_copied(item, now)).cloned().collect()
+    }
+
+    /// Whether a large frame was sent recently. Otherwise this state can be dropped.
+    pub(super) fn may_be_behind(&self, now: Instant) -> bool {
+        self.large_frame_at.is_some_and(|at| now - at < BEHIND_FOR)
     }
 
     fn is_copied(&mut self, item: &FrameItem, now: Instant) -> bool {

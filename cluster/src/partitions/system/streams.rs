@@ -2,8 +2,8 @@
 //! [`super::election_copies`].
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -95,6 +95,8 @@ impl FrameStreams {
     }
 
     fn dial(&self, node_id: u64, kind: StreamKind) -> Stream {
+        // Every new node is dialled, so the entries of removed nodes cannot pile up.
+        self.copies.lock().retain(|_, copies| copies.may_be_behind(Instant::now()));
         let (frames, waiting) = mpsc::unbounded_channel();
         let backlog_bytes = Arc::new(AtomicUsize::new(0));
         let channel = self.channels.fresh_channel(node_id);
@@ -125,8 +127,8 @@ impl FrameStreams {
 /// The gRPC service for incoming streams.
 pub(crate) struct FrameService {
     partitions: Partitions,
-    /// The serial number of each node's newest stream. Older streams are closed, so that frames stay in order.
-    newest: Mutex<BTreeMap<u64, u64>>,
+    /// The token of each node's newest stream. Older streams are closed, so that frames stay in order.
+    newest: Mutex<BTreeMap<u64, Weak<()>>>,
 }
 
 /// The service for the peer listener.
@@ -148,12 +150,21 @@ impl Frames for FrameService {
 }
 
 impl FrameService {
+    /// Makes a stream the newest of its node, and forgets the streams that have ended.
+    fn register_stream(&self, node_id: u64) -> Arc<()> {
+        let token = Arc::new(());
+        let mut newest = self.newest.lock();
+        newest.retain(|_, token| token.strong_count() > 0);
+        newest.insert(node_id, Arc::downgrade(&token));
+        token
+    }
+
     async fn receive_frames(
         &self,
         node_id: u64,
         request: Request<Streaming<PartitionFrame>>,
     ) -> Result<(), Status> {
-        let number = *self.newest.lock().entry(node_id).and_modify(|number| *number += 1).or_default();
+        let token = self.register_stream(node_id);
         let mut arrivals = watch_arrivals(&request);
         let mut frames = request.into_inner();
         let room = Arc::new(Semaphore::new(RECEIVED_FRAMES_MAX));
@@ -174,7 +185,7 @@ impl FrameService {
             let permit = Arc::clone(&room).acquire_owned().await.ok();
             arrivals.reset();
             let newest = self.newest.lock();
-            if newest.get(&node_id) != Some(&number) {
+            if newest.get(&node_id).map(Weak::as_ptr) != Some(Arc::as_ptr(&token)) {
                 return Ok(());
             }
             self.partitions.receive(node_id, frame, permit);

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -78,15 +78,21 @@ pub struct Ticket {
     pub sequence: u64,
 }
 
+#[derive(Default)]
+struct LinkProgress {
+    /// The last sequence that the link has assigned.
+    last_sent: AtomicU64,
+    /// Up to this sequence the node has acknowledged everything, or never will.
+    settled: watch::Sender<u64>,
+}
+
 /// The forwarding state that all threads share.
 pub struct Forwarding {
     links: OnceLock<Box<dyn PeerLinks>>,
     backlog_bytes_max: usize,
-    /// By node: the last sequence that its link has assigned. Sending is done under a shared lock: see
+    /// The nodes that were sent a chunk and have not been removed since. Sending is done under a shared lock: see
     /// [`Self::last_sent`].
-    sent: RwLock<HashMap<u64, AtomicU64>>,
-    /// By node: the sequence up to which it has acknowledged everything, or never will.
-    settled: Mutex<HashMap<u64, watch::Sender<u64>>>,
+    progress: RwLock<HashMap<u64, LinkProgress>>,
     pub counters: ForwardingCounters,
 }
 
@@ -96,8 +102,7 @@ impl Forwarding {
         Self {
             links: OnceLock::new(),
             backlog_bytes_max,
-            sent: RwLock::default(),
-            settled: Mutex::default(),
+            progress: RwLock::default(),
             counters: ForwardingCounters::default(),
         }
     }
@@ -115,16 +120,16 @@ impl Forwarding {
     /// Queues a chunk for a node. `None` if the node has no sessions any more.
     fn send(&self, node_id: u64, chunk: Vec<u8>) -> Option<u64> {
         let links = self.links.get()?;
-        let mut sent = self.sent.read();
-        if !sent.contains_key(&node_id) {
-            drop(sent);
-            self.sent.write().entry(node_id).or_default();
-            sent = self.sent.read();
+        let chunk = Bytes::from(chunk);
+        if let Some(link) = self.progress.read().get(&node_id) {
+            let sequence = links.send(node_id, chunk)?;
+            link.last_sent.fetch_max(sequence, Ordering::Relaxed);
+            return Some(sequence);
         }
-        let sequence = links.send(node_id, Bytes::from(chunk))?;
-        if let Some(last) = sent.get(&node_id) {
-            last.fetch_max(sequence, Ordering::Relaxed);
-        }
+        // The lock holds back the acknowledgement until the entry exists. A removed node gets no new entry.
+        let mut progress = self.progress.write();
+        let sequence = links.send(node_id, chunk)?;
+        progress.entry(node_id).or_default().last_sent.fetch_max(sequence, Ordering::Relaxed);
         Some(sequence)
     }
 
@@ -133,7 +138,7 @@ impl Forwarding {
     /// A link assigns no numbers while it closes. So within [`crate::store::PeerService::link_ended`], this is the last
     /// number of the ended epoch, and all later ones belong to the next epoch.
     pub fn last_sent(&self, node_id: u64) -> u64 {
-        self.sent.write().get(&node_id).map_or(0, |last| last.load(Ordering::Relaxed))
+        self.progress.write().get(&node_id).map_or(0, |link| link.last_sent.load(Ordering::Relaxed))
     }
 
     /// The backlog and connection state of the link to a node.
@@ -197,15 +202,16 @@ impl Forwarding {
     /// Waits until each of the nodes has acknowledged its chunk, or its epoch has ended.
     pub async fn wait_for(&self, tickets: &[Ticket]) {
         for ticket in tickets {
-            let mut settled = self.settled(ticket.node_id).subscribe();
-            // The sender lives as long as `self`.
+            let settled = self.progress.read().get(&ticket.node_id).map(|link| link.settled.subscribe());
+            let Some(mut settled) = settled else { continue };
+            // An error means that the node was removed.
             let _ = settled.wait_for(|sequence| *sequence >= ticket.sequence).await;
         }
     }
 
     /// Whether [`Self::wait_for`] would not wait for this ticket.
     fn is_settled(&self, ticket: &Ticket) -> bool {
-        *self.settled(ticket.node_id).borrow() >= ticket.sequence
+        self.progress.read().get(&ticket.node_id).is_none_or(|link| *link.settled.borrow() >= ticket.sequence)
     }
 
     /// Calls `done` when [`Self::wait_for`] would return; at once if there is nothing to wait for, or no runtime to
@@ -225,15 +231,18 @@ impl Forwarding {
 
     /// Releases the waiters up to `sequence`, because the node has acknowledged those chunks or never will.
     pub fn settle(&self, node_id: u64, sequence: u64) {
-        self.settled(node_id).send_if_modified(|known| {
+        let progress = self.progress.read();
+        let Some(link) = progress.get(&node_id) else { return };
+        link.settled.send_if_modified(|known| {
             let grows = *known < sequence;
             *known = sequence.max(*known);
             grows
         });
     }
 
-    fn settled(&self, node_id: u64) -> watch::Sender<u64> {
-        self.settled.lock().entry(node_id).or_insert_with(|| watch::channel(0).0).clone()
+    /// Forgets a removed node. All its tickets count as settled.
+    pub fn forget(&self, node_id: u64) {
+        self.progress.write().remove(&node_id);
     }
 }
 

@@ -35,8 +35,9 @@ pub struct Forwarded {
 /// Everything in flight from this shard to other nodes.
 pub struct Outgoing {
     shared: Arc<Forwarding>,
+    /// The first serial of a new entry. Cached routes remember serials, so those of dropped entries are not reused.
     first_serial: u64,
-    /// The nodes that this shard has ever sent to; a handful.
+    /// The nodes that this shard sends to; a handful.
     nodes: Vec<NodeOutgoing>,
 }
 
@@ -106,8 +107,12 @@ impl Outgoing {
     }
 
     /// Refreshes the load of all links. Sending also does this, but nothing is sent to a node that is being skipped.
+    /// Drops the buffers for nodes without a link, because those nodes may never return.
     pub fn refresh(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.load = self.shared.load(node.node_id));
+        for dropped in self.nodes.extract_if(.., |node| node.is_unused()) {
+            self.first_serial = self.first_serial.max(dropped.serial + 1);
+        }
     }
 
     /// As [`Self::append`], for one member of a shared subscription.
@@ -233,6 +238,13 @@ impl NodeOutgoing {
             load: LinkLoad::default(),
             paused: Vec::new(),
         }
+    }
+
+    fn is_unused(&self) -> bool {
+        self.load == LinkLoad::default()
+            && self.chunk.is_empty()
+            && self.shipped.is_empty()
+            && self.paused.is_empty()
     }
 
     fn is_full(&self, limit: usize) -> bool {

@@ -207,3 +207,27 @@ fn qos_0_is_dropped_for_a_node_that_cannot_be_reached_and_qos_1_waits() {
         Forwarded { nodes: 2, dropped: 0 }
     );
 }
+
+/// A shard kept its buffers for every node that had ever left.
+#[test]
+fn a_node_without_a_link_is_dropped_after_its_waiters_and_can_return() {
+    let links = FakeLinks::default();
+    let mut outgoing = Outgoing::new(0, links.forwarding(LIMIT));
+    let cached = route("a", &[(2, QoS::AtLeastOnce)]);
+    outgoing.append(&cached, &sent(b"1", QoS::AtLeastOnce), Some(place(7)));
+    outgoing.ship();
+    links.set_load(2, 0, false);
+    outgoing.refresh();
+    outgoing.settle(2, 1);
+    assert_eq!(settled(&mut outgoing), [7]);
+    outgoing.refresh();
+    assert!(outgoing.nodes.is_empty());
+    // With a reused serial, the cached route would take the other topic's number for its own.
+    outgoing.append(&route("b", &[(2, QoS::AtLeastOnce)]), &sent(b"2", QoS::AtLeastOnce), None);
+    outgoing.append(&cached, &sent(b"3", QoS::AtLeastOnce), None);
+    outgoing.ship();
+    assert_eq!(
+        links.messages(2)[1],
+        [message("b", QoS::AtLeastOnce, b"2"), message("a", QoS::AtLeastOnce, b"3")]
+    );
+}

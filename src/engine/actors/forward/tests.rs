@@ -78,3 +78,21 @@ fn last_sent_tracks_each_link_separately() {
     assert_eq!(forwarding.send(2, b"chunk".to_vec()), None);
     assert_eq!((forwarding.last_sent(2), forwarding.last_sent(3)), (3, 1));
 }
+
+#[tokio::test]
+async fn a_removed_node_releases_its_waiters_and_gets_no_new_entry() {
+    let links = FakeLinks::default();
+    let forwarding = links.forwarding(1000);
+    let message = OutgoingMessage::new(b"x", Properties::EMPTY, QoS::AtLeastOnce);
+    let route = route(&[(2, QoS::AtLeastOnce)]);
+    let tickets = forwarding.send_message(&route, &message);
+    let mut early = std::pin::pin!(forwarding.wait_for(&tickets));
+    assert!(futures::poll!(early.as_mut()).is_pending());
+    links.0.lock().unregistered.insert(2);
+    forwarding.forget(2);
+    assert!(futures::poll!(early).is_ready());
+    assert_eq!(forwarding.send_message(&route, &message), []);
+    forwarding.settle(2, 0);
+    assert!(futures::poll!(std::pin::pin!(forwarding.wait_for(&tickets))).is_ready());
+    assert!(forwarding.progress.read().is_empty());
+}

@@ -118,6 +118,12 @@ impl PeerService for Peers {
         }
     }
 
+    fn node_removed(&self, node_id: u64) {
+        self.forwarding.forget(node_id);
+        self.sources.lock().retain(|known, _| known.node_id != node_id);
+        self.link_changed(node_id);
+    }
+
     fn answer(&self, _from: u64, question: Bytes) -> BoxFuture<Result<Bytes, String>> {
         match self.answering.get() {
             Some(answering) => answering(question),
