@@ -4,14 +4,16 @@
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rookery_engine::store::ClusterMember;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::client::WantsClientCert;
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -27,6 +29,7 @@ use crate::race::first_success;
 use crate::reach::{OutOfReach, Reach, meant};
 use crate::secrets::Secrets;
 use crate::settings::connection::TlsKeys;
+use crate::system_roots;
 use crate::url::HostPort;
 
 /// The timeout for name resolution, and for connecting to each address.
@@ -36,12 +39,6 @@ const ADDRESSES_MAX: usize = 8;
 /// Keeps a quiet connection in the tables of firewalls, and detects a peer that has vanished.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-static SYSTEM_AUTHORITIES: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    Arc::new(roots)
-});
-
 /// A connection, with or without TLS.
 pub trait TargetStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -50,7 +47,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> TargetStream for T {}
 /// The TLS settings of a target.
 #[derive(Clone)]
 pub struct TargetTls {
-    pub config: Arc<ClientConfig>,
+    config: Arc<Mutex<ReloadingConfig>>,
     server_name: Option<String>,
 }
 
@@ -58,14 +55,19 @@ impl TargetTls {
     /// Errors name the setting relative to the target.
     pub fn new(keys: &TlsKeys, secrets: &Secrets) -> Result<Self, InvalidKey> {
         Ok(Self {
-            config: tls_config(keys, secrets, keys.ca.is_none())?,
+            config: ReloadingConfig::shared(keys, secrets, keys.ca.is_none())?,
             server_name: keys.server_name.clone(),
         })
     }
 
     /// For a token endpoint on another host, which may have a public certificate even if the target does not.
     pub fn for_other_host(keys: &TlsKeys, secrets: &Secrets) -> Result<Self, InvalidKey> {
-        Ok(Self { config: tls_config(keys, secrets, true)?, server_name: None })
+        Ok(Self { config: ReloadingConfig::shared(keys, secrets, true)?, server_name: None })
+    }
+
+    /// The configuration for a new connection.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.config.lock().current()
     }
 
     /// The name that is sent as SNI, and that the certificate must have.
@@ -74,8 +76,11 @@ impl TargetTls {
     }
 }
 
-/// Explains a failed handshake, and which setting fixes it.
+/// Explains a failed handshake, and which setting fixes it. A rejected certificate also reloads the system's CAs.
 pub fn tls_failure(to: &HostPort, error: &(dyn Error + 'static)) -> SendFailure {
+    if matches!(tls_cause(error), Some(rustls::Error::InvalidCertificate(_))) {
+        system_roots::reload_after_failed_verification();
+    }
     let hint = match tls_cause(error) {
         Some(rustls::Error::InvalidCertificate(cause)) => match cause {
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
@@ -96,18 +101,55 @@ pub fn tls_failure(to: &HostPort, error: &(dyn Error + 'static)) -> SendFailure 
     SendFailure::not_ready("tls", format_args!("TLS with {to} fails{hint}")).saying(root_cause(error))
 }
 
-fn tls_config(
+/// A TLS configuration that follows the system's CAs.
+struct ReloadingConfig {
+    config: Arc<ClientConfig>,
+    /// The system's CAs that `config` was built with; `None` if it does not trust them.
+    system_roots: Option<Arc<RootCertStore>>,
+    /// The certificates of `tls.ca`.
+    trusted: Vec<CertificateDer<'static>>,
+}
+
+impl ReloadingConfig {
+    fn shared(
+        keys: &TlsKeys,
+        secrets: &Secrets,
+        trusts_system: bool,
+    ) -> Result<Arc<Mutex<Self>>, InvalidKey> {
+        let system_roots = trusts_system.then(system_roots::current);
+        let trusted = keys.ca.as_deref().map(certificates).unwrap_or_default();
+        let roots = system_roots.clone().unwrap_or_else(|| Arc::new(RootCertStore::empty()));
+        let builder = rookery_tls::client_trusting(roots, trusted.clone())
+            .map_err(|error| InvalidKey::new("tls.ca", error))?;
+        let config = with_client_certificate(builder, keys, secrets)?;
+        Ok(Arc::new(Mutex::new(Self { config, system_roots, trusted })))
+    }
+
+    /// New CAs get a new configuration, because resuming a TLS session would skip the check for a withdrawn CA.
+    fn current(&mut self) -> Arc<ClientConfig> {
+        if let Some(roots) = &mut self.system_roots
+            && !Arc::ptr_eq(roots, &system_roots::current())
+        {
+            *roots = system_roots::current();
+            let builder = rookery_tls::client_trusting(Arc::clone(roots), self.trusted.clone())
+                .expect("the same certificates were accepted before");
+            self.config = Arc::new(
+                builder.with_client_cert_resolver(Arc::clone(&self.config.client_auth_cert_resolver)),
+            );
+        }
+        Arc::clone(&self.config)
+    }
+}
+
+fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect()
+}
+
+fn with_client_certificate(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
     keys: &TlsKeys,
     secrets: &Secrets,
-    trusts_system: bool,
 ) -> Result<Arc<ClientConfig>, InvalidKey> {
-    let certificates =
-        |text: &String| CertificateDer::pem_slice_iter(text.as_bytes()).flatten().collect::<Vec<_>>();
-    let roots =
-        if trusts_system { Arc::clone(&SYSTEM_AUTHORITIES) } else { Arc::new(RootCertStore::empty()) };
-    let trusted = keys.ca.as_ref().map(certificates).unwrap_or_default();
-    let builder =
-        rookery_tls::client_trusting(roots, trusted).map_err(|error| InvalidKey::new("tls.ca", error))?;
     let Some((chain, key)) = keys.certificate.as_ref().zip(secrets.get("tls.key")) else {
         return Ok(Arc::new(builder.with_no_client_auth()));
     };
@@ -236,7 +278,7 @@ impl TargetDialer {
     ) -> Result<Box<dyn TargetStream>, SendFailure> {
         let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
         let name = ServerName::try_from(tls.name(to).to_owned()).map_err(|error| tls_failure(to, &error))?;
-        let stream = TlsConnector::from(Arc::clone(&tls.config)).connect(name, stream).await;
+        let stream = TlsConnector::from(tls.config()).connect(name, stream).await;
         Ok(Box::new(stream.map_err(|error| tls_failure(to, &error))?))
     }
 }

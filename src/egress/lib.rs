@@ -3,7 +3,7 @@
 //! Reading order:
 //! * Settings: [`url`] and [`settings`] parse them, [`error`] reports invalid ones, and [`secrets`] encrypts secrets.
 //! * Connections: [`dial`] starts a [`race`] between the addresses that [`reach`] allows. A [`pool`] keeps idle
-//!   connections.
+//!   connections. TLS trusts the [`system_roots`] by default.
 //! * Requests: [`web`] is the HTTP client. A [`failure`] says whether a retry can succeed.
 //! * `service` connects these to the node.
 //!
@@ -18,6 +18,7 @@ pub mod reach;
 pub mod secrets;
 mod service;
 pub mod settings;
+pub mod system_roots;
 pub mod url;
 pub mod web;
 

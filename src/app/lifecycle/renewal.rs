@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use rookery_egress::system_roots;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::RunningNode;
@@ -21,7 +22,7 @@ impl HangUps {
         signal(SignalKind::hangup()).map(Self)
     }
 
-    /// Reloads the certificates and reopens the log files on every SIGHUP. Never returns.
+    /// Reloads the certificates and the system's CAs, and reopens the log files, on every SIGHUP. Never returns.
     pub async fn renew(&mut self, node: &RunningNode) -> Infallible {
         loop {
             self.0.recv().await;
@@ -32,6 +33,16 @@ impl HangUps {
             node.listeners.reload_certificates();
             node.environment.event_log.records.reopen();
             node.listeners.audit_log.reopen();
+            drop(tokio::task::spawn_blocking(reload_system_roots));
+        }
+    }
+}
+
+fn reload_system_roots() {
+    match system_roots::reload() {
+        Ok(()) => tracing::info!(target: LOG_TARGET, "the system's CAs were reloaded"),
+        Err(error) => {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot read the system's CAs; the previous ones stay trusted");
         }
     }
 }

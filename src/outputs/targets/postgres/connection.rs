@@ -102,7 +102,7 @@ impl PostgresServer {
                 connected.map(|(client, driver)| (client, ConnectionTask::spawn(driver)))
             }
             Some(tls) => {
-                let mut maker = MakeRustlsConnect::new(rustls::ClientConfig::clone(&tls.config));
+                let mut maker = MakeRustlsConnect::new(rustls::ClientConfig::clone(&tls.config()));
                 let Ok(tls) =
                     MakeTlsConnect::<TcpStream>::make_tls_connect(&mut maker, tls.name(&self.address));
                 let connected = self.login.connect_raw(stream, tls).await;
