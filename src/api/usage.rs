@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{HELD_PER_FREE, SharedResource, UsageLedger};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::memory::MemoryUse;
+use rookery_engine::domain::memory_parts::MemoryPart;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 
@@ -27,6 +29,17 @@ pub async fn ask_nodes(operators: &dyn Operators) -> ClusterAnswers<NodeUsage> {
 /// The memory measurement in a node's report.
 pub fn memory_of(node: &NodeUsage) -> MemoryUse {
     MemoryUse { used_bytes: node.memory_used_bytes, limit_bytes: node.memory_limit_bytes.unwrap_or(u64::MAX) }
+}
+
+/// The largest part of a node's memory, with its size and what shrinks it. The unexplained rest includes the memory of
+/// an empty node, which nothing shrinks, so a part that takes a tenth of the limit is named instead.
+pub fn largest_memory_part(node: &NodeUsage) -> Option<String> {
+    let mut parts = node.memory_parts.iter().filter_map(|it| Some((MemoryPart::parse(&it.name)?, it.bytes)));
+    let is_large = |(part, bytes): &(MemoryPart, u64)| {
+        *part != MemoryPart::Other && memory_of(node).is_large_part(*bytes)
+    };
+    let (part, bytes) = parts.clone().find(is_large).or_else(|| parts.next())?;
+    Some(format!("{} ({}): {}", part.as_str(), rounded_bytes(bytes), part.remedy()))
 }
 
 /// The use of one resource in the whole cluster.

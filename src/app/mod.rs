@@ -409,6 +409,8 @@ fn watch(
     service.spawn(task::essential("fence", fencing).boxed());
     service.spawn(task::essential("memory", Arc::clone(&conditions.sharing).watch_memory()).boxed());
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
+    let trimming = monitor::history_trimming::run(Arc::clone(store), Arc::clone(&conditions.sharing));
+    service.spawn(task::optional("history trimming", trimming).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());
     let cleanup = setup::departure::delete_when_confirmed(Arc::clone(store), config.node.data_dir.clone());
     service.spawn(task::optional("departed data", cleanup).boxed());

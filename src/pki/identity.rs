@@ -138,7 +138,7 @@ fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
 }
 
 /// The end of validity of a certificate, or `None` if it is not X.509.
-fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+pub(super) fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let seconds = parsed.validity().not_after.timestamp();
     let after_epoch = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));

@@ -3,7 +3,7 @@
 //! [`identity`] loads a certificate and its key. [`authority`] generates the private CA, and a server certificate for
 //! the machine's [`names`]. [`joint`] gives all nodes of a cluster the same CA. [`files`] writes files atomically, and
 //! [`validity`] checks validity periods. [`server_key`] keeps the server's key stable. [`presented`] copies the
-//! operator's certificate for the local CLI.
+//! operator's certificate for the local CLI. [`chain`] finds the first certificate to expire.
 //!
 //! | File in `<data-dir>/pki/` | Content | Mode |
 //! | --- | --- | --- |
@@ -14,6 +14,7 @@
 //! | `presented.pem` | the operator's certificate that is in use, without its chain | 0644 |
 
 pub mod authority;
+pub mod chain;
 pub mod files;
 pub mod identity;
 pub mod joint;

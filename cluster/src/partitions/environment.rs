@@ -112,6 +112,10 @@ pub trait Tree: Send + Sync {
     fn uncompacted_runs(&self) -> usize {
         0
     }
+    /// The memory of the block cache.
+    fn cached_bytes(&self) -> u64 {
+        0
+    }
     /// The numbers of the table files.
     fn tables(&self) -> Vec<u64> {
         Vec::new()

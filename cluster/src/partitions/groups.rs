@@ -300,6 +300,10 @@ impl Groups {
         self.storage.log.appended_bytes() + self.snapshot_bytes
     }
 
+    pub(super) fn cached_bytes(&self) -> u64 {
+        self.storage.tree.cached_bytes()
+    }
+
     /// Passes a node's heartbeat to the replicas that it concerns.
     pub(super) fn follow(&mut self, leads: &[Lead], host: &HostContext) {
         for lead in leads {

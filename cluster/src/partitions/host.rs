@@ -413,6 +413,7 @@ impl Host {
         self.next_tick = now + TICK;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
             self.measure_space();
+            self.measure_memory();
             self.context.is_heartbeat_due = true;
         }
         if self.ticks.is_multiple_of(TICKS_PER_PRUNE) {
@@ -446,6 +447,13 @@ impl Host {
             self.measured_at_bytes = accepted_bytes;
             self.measure_space();
         }
+    }
+
+    fn measure_memory(&self) {
+        let Storage::Open(groups) = &self.storage else { return };
+        let metrics = &self.options.metrics;
+        metrics.unsaved_bytes.store(self.context.owner.unsaved_bytes() as u64, Ordering::Relaxed);
+        metrics.cached_bytes.store(groups.cached_bytes(), Ordering::Relaxed);
     }
 
     fn measure_space(&mut self) {

@@ -15,6 +15,10 @@ pub struct StorageMetrics {
     pub disk_reserve_bytes: AtomicU64,
     /// The disk space that is set aside for merging the flushed tables.
     pub uncompacted_bytes: AtomicU64,
+    /// The memory of the changes that wait for a checkpoint.
+    pub unsaved_bytes: AtomicU64,
+    /// The memory of the block cache.
+    pub cached_bytes: AtomicU64,
     /// Whether a compaction is waiting for free disk space.
     pub is_compaction_postponed: AtomicBool,
 }

@@ -1912,6 +1912,12 @@ pub struct NodeStatus {
     /// The expiry time of the server certificate that clients see.
     #[prost(message, optional, tag = "19")]
     pub certificate_expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The earliest expiry in the chain that the node presents, without the cross-signatures that clients skip.
+    #[prost(message, optional, tag = "241")]
+    pub certificate_chain_expires_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The subject of the CA certificate that expires at that time. Empty if the server certificate expires first.
+    #[prost(string, tag = "242")]
+    pub first_expiring_ca: ::prost::alloc::string::String,
     /// The node's problems; empty if the node is healthy.
     #[prost(message, repeated, tag = "60")]
     pub problems: ::prost::alloc::vec::Vec<NodeProblem>,
@@ -7361,7 +7367,7 @@ impl ::prost::Name for Usage {
         "type.googleapis.com/rookery.admin.v1.Usage".into()
     }
 }
-/// What finished rollouts and commands hold in the memory of every node.
+/// What API operations, finished rollouts and finished commands hold in the memory of every node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryUsage {
     /// The device records of all rollouts, which `quotas.rollout_records_max` limits.
@@ -7377,6 +7383,9 @@ pub struct HistoryUsage {
     /// Finished commands use the part of `quotas.command_bytes_max` that pending commands leave free.
     #[prost(uint64, tag = "5")]
     pub finished_command_bytes: u64,
+    /// The API operations that are kept, which `quotas.operations_max` limits.
+    #[prost(uint64, tag = "6")]
+    pub operations: u64,
 }
 impl ::prost::Name for HistoryUsage {
     const NAME: &'static str = "HistoryUsage";
@@ -7444,7 +7453,7 @@ impl ::prost::Name for SpaceUsage {
     }
 }
 /// The memory of one node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeMemory {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -7457,6 +7466,9 @@ pub struct NodeMemory {
     /// Whether the node applies backpressure.
     #[prost(bool, tag = "4")]
     pub low: bool,
+    /// What the memory holds, largest part first. Empty if the node runs a release before 0.9.0.
+    #[prost(message, repeated, tag = "5")]
+    pub parts: ::prost::alloc::vec::Vec<MemoryPartUsage>,
 }
 impl ::prost::Name for NodeMemory {
     const NAME: &'static str = "NodeMemory";
@@ -7466,6 +7478,26 @@ impl ::prost::Name for NodeMemory {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.NodeMemory".into()
+    }
+}
+/// The estimated size of one part of a node's memory.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemoryPartUsage {
+    /// `devices`, `credentials`, `sessions`, `stored_messages`, `commands`, `rollouts`, `operation_history`,
+    /// `connections`, `queues`, `caches`, or `other` for the rest of the memory in use. Later releases may add parts.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+impl ::prost::Name for MemoryPartUsage {
+    const NAME: &'static str = "MemoryPartUsage";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.MemoryPartUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.MemoryPartUsage".into()
     }
 }
 /// The changes to a folder's quotas. The folder may still be empty.

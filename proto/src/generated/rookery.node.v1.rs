@@ -165,6 +165,9 @@ pub struct NodeUsage {
     /// The disk space that the node's next compaction needs while it runs.
     #[prost(uint64, tag = "7")]
     pub compaction_bytes: u64,
+    /// Empty before release 0.9.0.
+    #[prost(message, repeated, tag = "241")]
+    pub memory_parts: ::prost::alloc::vec::Vec<super::super::admin::v1::MemoryPartUsage>,
 }
 impl ::prost::Name for NodeUsage {
     const NAME: &'static str = "NodeUsage";

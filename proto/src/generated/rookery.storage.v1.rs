@@ -3527,7 +3527,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3617,6 +3617,9 @@ pub mod command {
         /// From format 7 on.
         #[prost(message, tag = "220")]
         ChangeSilence(super::SilenceChange),
+        /// From format 9 on.
+        #[prost(message, tag = "241")]
+        DiscardOperations(super::OperationIds),
     }
 }
 impl ::prost::Name for Command {
@@ -3627,6 +3630,22 @@ impl ::prost::Name for Command {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.Command".into()
+    }
+}
+/// Operations in the history.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationIds {
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for OperationIds {
+    const NAME: &'static str = "OperationIds";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OperationIds".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OperationIds".into()
     }
 }
 /// A compare-and-set of a topic's stored message.
@@ -5685,7 +5704,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 170, 180, 211, 212, 213, 221"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5796,6 +5815,9 @@ pub mod snapshot_item {
         /// From format 4 on.
         #[prost(message, tag = "60")]
         DataLoss(super::DataLoss),
+        /// From format 9 on.
+        #[prost(message, tag = "241")]
+        RestorableCertificate(super::RestorableCertificate),
         /// From format 5 on.
         #[prost(message, tag = "170")]
         Pause(super::Pause),
@@ -6130,5 +6152,23 @@ impl ::prost::Name for CertificatesAreClean {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.CertificatesAreClean".into()
+    }
+}
+/// A certificate of a deleted registry, which a fleet file may register again in this folder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestorableCertificate {
+    #[prost(string, tag = "1")]
+    pub folder_id: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for RestorableCertificate {
+    const NAME: &'static str = "RestorableCertificate";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RestorableCertificate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RestorableCertificate".into()
     }
 }

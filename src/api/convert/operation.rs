@@ -119,7 +119,7 @@ fn response(operation: &Operation) -> Any {
     match operation.response.public() {
         OperationResponse::Empty | OperationResponse::Removal(_) => any(&()),
         OperationResponse::Registry(registry) => any(&super::registry::registry(registry)),
-        OperationResponse::Device(device) => any(&super::device::device(device)),
+        OperationResponse::Device(version) => any(&super::device::device(&version.device())),
         OperationResponse::Broker(broker) => any(&super::broker::broker(broker)),
         OperationResponse::Certificate(certificate) => match owner {
             Owner::Registry(id) => any(&registry_certificate(id.as_str(), certificate)),

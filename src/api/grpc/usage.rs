@@ -173,6 +173,7 @@ fn history(catalog: &Catalog) -> pb::HistoryUsage {
         finished_rollout_records: registries.map(|it| finished_rollout_records(catalog, &it.id)).sum(),
         finished_commands,
         finished_command_bytes,
+        operations: catalog.operation_count(),
     }
 }
 
@@ -182,5 +183,6 @@ fn node_memory(name: &str, node: &NodeUsage) -> pb::NodeMemory {
         used_bytes: node.memory_used_bytes,
         limit_bytes: node.memory_limit_bytes,
         low: memory_of(node).is_low(),
+        parts: node.memory_parts.clone(),
     }
 }

@@ -109,13 +109,13 @@ impl WarningKind {
         code: "memory_pressure",
         english: [
             "Memory nearly full",
-            "Give the node more memory, or delete devices, sessions or stored messages (see `rookery usage`). \
+            "Give the node more memory, or shrink the largest part of its memory (see `rookery usage`). \
              More nodes help only with connections.",
         ],
         russian: [
             "Память почти исчерпана",
-            "Выделите узлу больше памяти или удалите устройства, сессии или \
-             сохранённые сообщения (см. `rookery usage`). Новые узлы помогут только с подключениями.",
+            "Выделите узлу больше памяти или сократите самую большую её часть (см. `rookery usage`). \
+             Новые узлы помогут только с подключениями.",
         ],
     };
 

@@ -11,7 +11,7 @@ use rookery_proto::rookery::node::v1::NodeUsage;
 use super::kind::WarningKind;
 use super::set::{Affected, WarningSet};
 use crate::api::convert::entity_type;
-use crate::api::usage::{ResourceUsage, memory_of};
+use crate::api::usage::{ResourceUsage, largest_memory_part, memory_of};
 
 /// The warning threshold. Except for disk space, the fairness rule rejects nothing below 80%.
 const NEARLY_FULL_PERCENT: u64 = 75;
@@ -36,7 +36,9 @@ pub fn collect(catalog: &Catalog, nodes: &[(String, NodeUsage)], warnings: &mut 
         let memory = memory_of(node);
         if memory.is_low() {
             let used = rounded_bytes(memory.used_bytes);
-            let detail = format!("node {name} uses {used} of {}", rounded_bytes(memory.limit_bytes));
+            let largest =
+                largest_memory_part(node).map(|it| format!("; largest part: {it}")).unwrap_or_default();
+            let detail = format!("node {name} uses {used} of {}{largest}", rounded_bytes(memory.limit_bytes));
             let weight = percent(memory.used_bytes, memory.limit_bytes);
             warnings.add(&WarningKind::MEMORY_PRESSURE, Affected::Cluster, weight, &detail);
         }

@@ -349,6 +349,7 @@ impl NodeAnswers {
         let mut counted = CounterTotals::default();
         self.environment.shards.iter().for_each(|shard| counted.add(&shard.counters));
         let expires = Timestamp { seconds: self.conditions.certificate.expires_s(), nanos: 0 };
+        let chain = self.conditions.certificate.chain_expiry();
         let problems = self.conditions.monitor.problems();
         let reasons: Vec<&str> =
             problems.iter().filter(|it| it.critical).map(|it| it.message.as_str()).collect();
@@ -370,6 +371,8 @@ impl NodeAnswers {
             messages_received: counted.messages_received,
             messages_sent: counted.messages_sent,
             certificate_expires_at: Some(expires).filter(|expires| expires.seconds > 0),
+            certificate_chain_expires_at: chain.as_ref().map(|it| it.at.into()),
+            first_expiring_ca: chain.and_then(|it| it.ca_subject).unwrap_or_default(),
             ..NodeStatus::default()
         };
         NodeDetails {

@@ -84,6 +84,7 @@ pub fn operations(
         of_spaces,
         login_samples::source(parts),
         usage_samples::resources(parts),
+        usage_samples::memory_parts(parts),
         problem_samples::source(Arc::clone(parts.monitor)),
         shared_subscription_samples::source(parts.store),
         output_samples::source(parts),

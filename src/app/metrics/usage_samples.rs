@@ -37,6 +37,19 @@ pub fn memory(parts: &ListenerParts<'_>) -> Source {
     })
 }
 
+/// What the memory of this node holds.
+pub fn memory_parts(parts: &ListenerParts<'_>) -> FamilySource {
+    let sharing = Arc::clone(parts.sharing);
+    Arc::new(move || {
+        let parts = sharing.report().memory_parts.into_iter();
+        vec![Family {
+            name: "rookery_memory_part_bytes",
+            help: "Estimated size of a `part` of the memory in use",
+            values: parts.map(|part| (vec![("part", part.name)], SampleValue::Gauge(part.bytes))).collect(),
+        }]
+    })
+}
+
 /// Cluster-wide resource usage and limits. Every node reports them.
 pub fn resources(parts: &ListenerParts<'_>) -> FamilySource {
     let sharing = Arc::clone(parts.sharing);

@@ -16,14 +16,17 @@ use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
+use rookery_engine::domain::memory_parts::MemoryBreakdown;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::memory;
 use rookery_engine::store::Store;
+use rookery_proto::rookery::admin::v1::MemoryPartUsage;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use crate::api::usage::{ResourceUsage, memory_of};
+use super::memory_parts;
+use crate::api::usage::{ResourceUsage, largest_memory_part, memory_of};
 use crate::app::questions::ask_node;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +49,7 @@ pub struct SharingMonitor {
     environment: Arc<Environment>,
     configured_memory_bytes: Option<u64>,
     memory: Mutex<MemoryUse>,
+    breakdown: Mutex<MemoryBreakdown>,
     peer_memory: Mutex<Vec<MemoryUse>>,
     queue_bytes: Mutex<HashMap<SpaceId, u64>>,
     reports: Mutex<Arc<Vec<(String, NodeUsage)>>>,
@@ -63,6 +67,7 @@ impl SharingMonitor {
             environment,
             configured_memory_bytes,
             memory: Mutex::new(memory::measure(configured_memory_bytes)),
+            breakdown: Mutex::default(),
             peer_memory: Mutex::default(),
             queue_bytes: Mutex::default(),
             reports: Mutex::default(),
@@ -78,6 +83,7 @@ impl SharingMonitor {
         // Fair shares follow the disks of a majority, so a fuller disk in the minority reports no use.
         let is_in_minority = self.environment.queues.disk().is_some_and(|disk| disk.is_in_minority);
         let if_limiting = |bytes: u64| if is_in_minority { 0 } else { bytes };
+        let parts = self.breakdown.lock().ranked(memory.used_bytes);
         NodeUsage {
             queue_bytes: self
                 .queue_bytes
@@ -90,6 +96,9 @@ impl SharingMonitor {
             connections_max: self.environment.spaces.connections_max.get().copied().unwrap_or_default(),
             memory_used_bytes: memory.used_bytes,
             memory_limit_bytes: known(memory.limit_bytes),
+            memory_parts: parts
+                .map(|(part, bytes)| MemoryPartUsage { name: part.as_str().to_owned(), bytes })
+                .into(),
             compaction_bytes: if_limiting(storage.uncompacted_bytes.load(Ordering::Relaxed)),
         }
     }
@@ -119,6 +128,7 @@ impl SharingMonitor {
                 tracing::warn!(
                     used,
                     limit = rounded_bytes(memory.limit_bytes),
+                    largest = largest_memory_part(&self.report()),
                     "memory is low; applying backpressure"
                 );
             } else if has_warned && memory.room_for_buffers() > memory.reserve_bytes_max() {
@@ -164,6 +174,8 @@ impl SharingMonitor {
         let catalog = self.environment.catalog.view();
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);
+        let breakdown = memory_parts::estimate(&catalog, &self.environment, &self.store);
+        *self.breakdown.lock() = breakdown;
         reports.push((String::new(), self.report()));
         self.limit_queues(&catalog, &ResourceUsage::new(SharedResource::QueueBytes, &catalog, &reports));
         self.environment.catalog.memory().set_reserves(self.memory_reserves(&catalog));

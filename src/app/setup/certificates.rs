@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
+use rookery_egress::system_roots;
 use rookery_engine::clock;
 use rookery_engine::net::tls::ServerTls;
 use rookery_engine::observe::metrics::Sample;
@@ -18,6 +20,7 @@ use zeroize::Zeroizing;
 use super::first_start;
 use super::secret_file::FILE_POLL_INTERVAL;
 use crate::config::Config;
+use crate::pki::chain::ChainExpiry;
 use crate::pki::server_key::{self, ServerKey};
 use crate::pki::{self, ServerIdentity, ServerNames, Validity, joint, presented, validity};
 
@@ -35,6 +38,7 @@ const POLLS_UNTIL_WARNING: u32 = 2;
 pub struct CertificateState {
     /// The expiry, in Unix seconds.
     expires_s: AtomicU64,
+    chain: Mutex<Option<ChainExpiry>>,
     /// Whether the files have changed, but their new content cannot be used.
     is_stale: AtomicBool,
     /// Whether the node still has to find out which CA its cluster uses.
@@ -46,7 +50,18 @@ impl CertificateState {
     pub fn note(&self, identity: &ServerIdentity) {
         let expires = identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.expires_s.store(expires.as_secs(), Ordering::Relaxed);
+        self.note_chain(identity);
         self.is_stale.store(false, Ordering::Relaxed);
+    }
+
+    fn note_chain(&self, identity: &ServerIdentity) {
+        let expiry = ChainExpiry::of(identity, system_roots::current);
+        *self.chain.lock() = Some(expiry);
+    }
+
+    /// The earliest expiry in the chain; `None` until a certificate is loaded.
+    pub fn chain_expiry(&self) -> Option<ChainExpiry> {
+        self.chain.lock().clone()
     }
 
     /// The expiry, in Unix seconds; 0 until a certificate is loaded.
@@ -61,11 +76,17 @@ impl CertificateState {
 
     /// The certificate metrics.
     pub fn samples(&self) -> Vec<Sample> {
+        let chain_expiry = self.chain_expiry().and_then(|it| it.at.duration_since(UNIX_EPOCH).ok());
         vec![
             Sample::gauge(
                 "tls_certificate_expiry_timestamp_seconds",
                 "Expiry of the server certificate, as Unix time",
                 self.expires_s.load(Ordering::Relaxed),
+            ),
+            Sample::gauge(
+                "tls_chain_expiry_timestamp_seconds",
+                "Earliest expiry in the server certificate's chain, as Unix time",
+                chain_expiry.unwrap_or_default().as_secs(),
             ),
             Sample::gauge(
                 "tls_certificate_stale",
@@ -148,6 +169,8 @@ impl CertificateWatch {
             if is_asked {
                 self.note_authority();
             }
+            // The system's CAs may have changed.
+            self.certificate_state.note_chain(&self.identity);
             self.log_refusal(clock::system_time());
         }
     }

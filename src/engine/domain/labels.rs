@@ -131,6 +131,29 @@ impl Labels {
         std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
+    /// The labels whose values differ from those in `base`; `None` unless both sets have the same keys.
+    pub fn changed_values(&self, base: &Self) -> Option<Self> {
+        if !self.iter().map(|(key, _)| key).eq(base.iter().map(|(key, _)| key)) {
+            return None;
+        }
+        let changed = self.iter().zip(base.iter()).filter(|(new, old)| new != old);
+        Self::from_sorted(&changed.map(|(new, _)| new).collect::<Vec<_>>())
+    }
+
+    /// Applies the result of [`Self::changed_values`] to its base.
+    #[must_use]
+    pub fn with_values(&self, changed: &Self) -> Self {
+        let mut changed = changed.iter().peekable();
+        let pairs: Vec<_> =
+            self.iter().map(|old| changed.next_if(|new| new.0 == old.0).unwrap_or(old)).collect();
+        Self::from_sorted(&pairs).expect("the keys and their order are unchanged")
+    }
+
+    /// The size of the packed keys and values.
+    pub fn packed_bytes(&self) -> usize {
+        self.0.len()
+    }
+
     /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.iter().find(|(known, _)| *known == key).map(|(_, value)| value)

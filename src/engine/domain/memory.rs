@@ -25,6 +25,10 @@ pub const LARGE_PACKET_BYTES: usize = 8 * 1024;
 const RESERVE_PERCENT_MAX: u64 = 10;
 /// A folder with this much data is a cause of a node's low memory, so all other nodes stop that folder's growth too.
 const LARGE_FOLDER_PERCENT: u64 = 10;
+/// Operations of updates are discarded only while they take at least this much.
+const LARGE_HISTORY_PERCENT: u64 = 10;
+/// Discarding operations aims at this usage, which is below the threshold of the memory alert.
+const RELIEVED_PERCENT: u64 = 65;
 /// Connections may always buffer this much in total, so that healthy subscribers keep working.
 const BUFFERS_PERCENT_MIN: u64 = 3;
 
@@ -97,6 +101,15 @@ impl MemoryUse {
     /// Whether a folder with this many bytes of stored messages, or of commands, is a large user of the node's memory.
     pub fn is_large_part(self, bytes: u64) -> bool {
         bytes >= self.percent_of_limit(LARGE_FOLDER_PERCENT)
+    }
+
+    /// How many of the `update_bytes` in the operation history to discard if this usage persists. At most half goes at
+    /// once, because the shortage may have another cause.
+    pub fn excess_history_bytes(self, update_bytes: u64) -> u64 {
+        if !self.is_low() || update_bytes < self.percent_of_limit(LARGE_HISTORY_PERCENT) {
+            return 0;
+        }
+        (self.used_bytes - self.percent_of_limit(RELIEVED_PERCENT)).min(update_bytes / 2)
     }
 
     /// The total bytes that connections may always buffer, however little memory is free.

@@ -15,7 +15,7 @@
 //! * resources: [`name`], [`labels`], [`imported_label`], [`credential`], [`log_options`], [`token`], [`output`],
 //!   [`quota`], and the [`catalog`] that holds them;
 //! * silent devices: the [`listening_clock`];
-//! * shared resources: the [`fairness`] rule, and [`memory`] thresholds;
+//! * shared resources: the [`fairness`] rule, [`memory`] thresholds, and the [`memory_parts`] of a node;
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
 //!   ([`authority`], [`device_naming`]);
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
@@ -85,6 +85,7 @@ pub mod label_source;
 pub mod labels;
 pub mod log_options;
 pub mod memory;
+pub mod memory_parts;
 pub mod name;
 pub mod output;
 pub mod quota;

@@ -6,6 +6,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,6 +16,13 @@ use tokio_rustls::server::TlsStream;
 
 use super::{records, socket};
 use crate::domain::principal::Principal;
+
+static TLS_STREAMS: AtomicU64 = AtomicU64::new(0);
+
+/// The number of open [`Stream`]s with TLS in this process.
+pub fn open_tls_streams() -> u64 {
+    TLS_STREAMS.load(Ordering::Relaxed)
+}
 
 /// A socket that can be taken off one runtime and put on another while a TLS layer owns it.
 #[derive(Debug)]
@@ -143,6 +151,9 @@ impl ParkedStream {
     pub fn attach(self) -> io::Result<Stream> {
         let Self { mut inner, permit } = self;
         inner.socket().attach()?;
+        if matches!(inner, Inner::Tls(_)) {
+            TLS_STREAMS.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(Stream {
             inner,
             record_bytes_max: records::RECORD_BYTES_MAX,
@@ -196,6 +207,9 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
+        if self.is_tls() {
+            TLS_STREAMS.fetch_sub(1, Ordering::Relaxed);
+        }
         if self.has_long_timeout
             && let Ok(stream) = self.inner.socket().attached()
         {

@@ -215,3 +215,8 @@ impl Feature {
     /// Outputs that publish for the devices behind a gateway.
     pub const CHILD_OUTPUTS: Self = Self::since(FORMAT_8, "outputs with the target child");
 }
+
+impl Feature {
+    /// Discarding operations of updates while memory is low.
+    pub const DISCARDED_OPERATIONS: Self = Self::since(FORMAT_9, "discarded operations");
+}

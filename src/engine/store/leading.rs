@@ -1,8 +1,8 @@
 //! Background work of the catalog's leader: proposing ticks, which fire the catalog's timers, and placing partitions
 //! according to the storage settings that each node reports.
 //!
-//! Every node computes whether work is due, and only then checks whether it is the leader. A node without persistent
-//! sessions, outputs, last wills or device commands is therefore never woken, and a new leader needs no notification.
+//! Every node computes whether work is due, and only then checks whether it is the leader. A new leader therefore
+//! needs no notification.
 
 use std::sync::Arc;
 use std::time::Duration;

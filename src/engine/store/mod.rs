@@ -10,7 +10,7 @@
 //!   [`rollouts`] adds the methods for rollouts, and the [`rollout_inbox`] wakes the task that runs them.
 //! * Checks before a proposal: [`formats`] rejects commands with [`features`] that older nodes lack, and the
 //!   [`memory_guard`] rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in
-//!   memory.
+//!   memory. Old [`operations`] are discarded to free memory.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Devices' [`activity`] is stored in batches, and [`silence`] marks the devices that have stopped reporting.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
@@ -49,6 +49,7 @@ mod losses;
 mod markers;
 pub mod memory_guard;
 pub mod open;
+mod operations;
 mod pauses;
 mod planner;
 pub mod queues;
@@ -81,8 +82,8 @@ pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberIdentity, MemberRole,
     MembershipError, NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError,
-    Recovered, Release, SharedSecret, SnapshotProgress, Urgency, check_unlocked, create_directory, node_name,
-    now_ns, sync_parent, unused_path,
+    Recovered, Release, SharedSecret, SnapshotProgress, Urgency, cached_log_bytes, check_unlocked,
+    create_directory, node_name, now_ns, sync_parent, unused_path,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

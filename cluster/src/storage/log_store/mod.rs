@@ -43,6 +43,7 @@ use crate::storage::files::io_error;
 use backend::{LogBackend, LogError, LogState};
 use legacy::LegacyLog;
 use tail::Tail;
+pub use tail::cached_log_bytes;
 use writer::{LogWriter, SharedBackend};
 
 pub(crate) use offline::OfflineLog;

@@ -4,6 +4,7 @@
 //! send them to peers, so those stay cached up to a size limit.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rookery_thresholds::Threshold;
 
@@ -11,6 +12,18 @@ use crate::entries::raft::Entry;
 
 /// The cache's size limit. Entries that are not on disk yet are kept even above the limit.
 const TAIL_BYTES_MAX: Threshold = Threshold::new(4 * 1024 * 1024, 2048);
+
+/// The memory of a decoded entry beyond its encoded size. A quiet node's entries are much smaller than this.
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 500;
+
+/// The size of all tails. A node replaces its log after a storage failure, so this gauge belongs to the process.
+static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// The estimated memory of the catalog's log entries that this process caches.
+#[must_use]
+pub fn cached_log_bytes() -> u64 {
+    CACHED_BYTES.load(Ordering::Relaxed) as u64
+}
 
 /// Contiguous newest entries with their sizes.
 #[derive(Default)]
@@ -25,6 +38,7 @@ impl Tail {
     /// Adds an entry after the last one.
     pub(crate) fn push(&mut self, entry: Entry, bytes: usize) {
         self.bytes += bytes;
+        CACHED_BYTES.fetch_add(bytes, Ordering::Relaxed);
         self.entries.push_back((entry, bytes));
     }
 
@@ -42,7 +56,7 @@ impl Tail {
     pub(crate) fn truncate(&mut self, index: u64) {
         while self.entries.back().is_some_and(|(entry, _)| entry.log_id.index >= index) {
             if let Some((_, bytes)) = self.entries.pop_back() {
-                self.bytes -= bytes;
+                self.uncount(bytes);
             }
         }
         self.flushed_next = self.flushed_next.min(index);
@@ -66,8 +80,19 @@ impl Tail {
 
     fn pop_front(&mut self) {
         if let Some((_, bytes)) = self.entries.pop_front() {
-            self.bytes -= bytes;
+            self.uncount(bytes);
         }
+    }
+
+    fn uncount(&mut self, bytes: usize) {
+        self.bytes -= bytes;
+        CACHED_BYTES.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Tail {
+    fn drop(&mut self) {
+        self.uncount(self.bytes);
     }
 }
 

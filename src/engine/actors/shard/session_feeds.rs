@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rookery_thresholds::Threshold;
+
 use super::acknowledgement::DUP_FLAG;
 use super::batches::Queueing;
 use super::frame::AcknowledgedFrame;
@@ -31,7 +33,7 @@ use crate::store::queues::{Fetch, FetchKind};
 
 /// A cancellation is resent to each new leader until this many have followed it. If one is lost, the device's next
 /// connection may wait a second for its messages.
-const CANCELLATIONS_MAX: usize = 8192;
+const CANCELLATIONS_MAX: Threshold = Threshold::new(8192, 16);
 
 const NANOSECONDS_PER_US: u64 = 1000;
 
@@ -90,7 +92,7 @@ impl SessionFeeds<'_> {
             return;
         };
         // Only earlier rounds make room, because a request that is dropped at once is never sent.
-        cancellations.drain(..cancellations.len().saturating_sub(CANCELLATIONS_MAX));
+        cancellations.drain(..cancellations.len().saturating_sub(CANCELLATIONS_MAX.get()));
         for (QueueAddress { partition, queue }, connection) in closed_lazily.drain(..) {
             let fetch = Fetch { queue, connection, from: None, bytes_max: 0, kind: FetchKind::Cancelled };
             cancellations.push_back(queues.fetch(partition, fetch, drop));

@@ -95,6 +95,8 @@ pub enum Command {
     ChangeOnboarding(RegistryId, ProvisioningChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
+    /// Removes operations of updates from the history, to free memory. From format 9 on.
+    DiscardOperations(Vec<OperationId>),
     /// Records that a token was used. Ignored if the token is unknown.
     TokenUsed { id: TokenId, at: Timestamp },
     /// Runs time-based work, such as expiring sessions and publishing delayed last wills.

@@ -167,6 +167,19 @@ pub struct Device {
 }
 
 impl Device {
+    /// The estimated size of this record on the heap, without index entries.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        const RECORD_BYTES: usize = 160;
+        /// One node of the map, which is about half full in a large map.
+        const ALIAS_NODE_BYTES: usize = 560;
+        const ALIASES_PER_NODE: usize = 6;
+        let aliases = self.topic_aliases.iter().flat_map(<[&SmolStr; 2]>::from);
+        let long_texts = aliases.chain([&self.name]).filter(|text| text.is_heap_allocated());
+        let text_bytes = long_texts.map(SmolStr::len).sum::<usize>() + self.description.len();
+        let map_bytes = self.topic_aliases.len().div_ceil(ALIASES_PER_NODE) * ALIAS_NODE_BYTES;
+        (RECORD_BYTES + text_bytes + self.labels.packed_bytes() + map_bytes) as u64
+    }
+
     /// The values that rules match on.
     pub fn traits(&self) -> DeviceAttributes<'_> {
         DeviceAttributes {

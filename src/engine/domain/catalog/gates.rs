@@ -125,3 +125,13 @@ impl Gate {
     /// Before: another device took the place.
     pub const KEPT_WAVE_PLACES: Self = Self::since(8);
 }
+
+/// Format 9, release 0.9.0.
+impl Gate {
+    /// Ticks remove expired operations.
+    /// Before: only later API changes did.
+    pub const HISTORY_EXPIRY: Self = Self::since(9);
+    /// Deleting a registry records the certificates that a fleet file may restore.
+    /// Before: only the operation history showed them.
+    pub const TEARDOWN_RECORDS: Self = Self::since(9);
+}

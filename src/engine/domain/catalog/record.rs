@@ -16,7 +16,7 @@ use super::session_state::shared_subscription_table::SharedSubscription;
 use super::session_state::will_table::PendingWill;
 use super::silence::silence_table::SilenceItem;
 use super::state::Catalog;
-use crate::domain::credential::{Certificate, Password};
+use crate::domain::credential::{Certificate, CertificateDigest, Password};
 use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
@@ -79,6 +79,8 @@ pub enum Record {
         rules: Arc<RegistryRules>,
     },
     Operation(Arc<Operation>),
+    /// A certificate of a deleted registry, which a fleet file may register again. From format 9 on.
+    RestorableCertificate(FolderId, CertificateDigest),
     /// An idempotency key.
     Idempotency(Arc<IdempotencyRecord>),
     Token(Arc<ApiToken>),
@@ -231,7 +233,7 @@ impl Catalog {
             .chain(self.issuers().cloned().map(Record::Issuer))
             .chain(self.identities.discoveries.values().cloned().map(Record::IssuerDiscovery))
             .chain(self.authenticators().cloned().map(Record::Authenticator))
-            .chain(self.operations.iter().cloned().map(Record::Operation))
+            .chain(self.operations.by_id.iter().cloned().map(Record::Operation))
             .chain(self.idempotency.values().cloned().map(Record::Idempotency))
             .chain(self.tokens.values().cloned().map(Record::Token))
             .chain(messages)
@@ -280,6 +282,11 @@ impl Catalog {
         commands
             .map(|(device, command)| Record::Command { device: device.clone(), command: Arc::clone(command) })
             .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
+            .chain(
+                self.restorable
+                    .iter()
+                    .map(|(folder, digest)| Record::RestorableCertificate(folder.clone(), *digest)),
+            )
     }
 
     fn records_of_queues(&self) -> impl Iterator<Item = Record> {

@@ -21,9 +21,7 @@ use super::provisioning::identity_table::IdentityTable;
 use super::provisioning::provisioning_table::ProvisioningTable;
 use super::queries::certificate_order::CertificateOrder;
 use super::queries::listing::Listing;
-use super::queries::orders::{
-    DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity, OperationsById,
-};
+use super::queries::orders::{DevicesByAge, DevicesByName};
 use super::queries::record_index::RecordIndex;
 use super::queues::spool_table::Spool;
 use super::rejection::Rejection;
@@ -33,7 +31,8 @@ use super::resources::held_credentials::Credentials;
 use super::resources::label_index::LabelIndex;
 use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
-use super::resources::removal_index::RemovalIndex;
+use super::resources::operation_table::OperationTable;
+use super::resources::restorable_table::RestorableCertificates;
 use super::rollouts::rollout_table::RolloutTable;
 use super::session_state::persistent_table::PersistentSessions;
 use super::session_state::shared_subscription_table::SharedSubscriptionTable;
@@ -65,7 +64,8 @@ pub struct Catalog {
     pub(super) space_credentials: OrdMap<Owner, Credentials>,
     pub(super) exports: OrdMap<ExportId, Arc<Export>>,
     pub(super) rules: OrdMap<RegistryId, Arc<RegistryRules>>,
-    pub(super) operations: RecordIndex<OperationsById>,
+    pub(super) operations: OperationTable,
+    pub(super) restorable: RestorableCertificates,
     pub(super) idempotency: OrdMap<(SmolStr, IdempotencyKey), Arc<IdempotencyRecord>>,
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,
@@ -121,6 +121,8 @@ impl NameScope {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
     pub(super) certificates: OrdMap<CertificateDigest, Owner>,
+    /// The total length of the PEM texts of all certificates.
+    pub(super) certificate_text_bytes: usize,
     pub(super) certificate_order: CertificateOrder,
     pub(super) expiries: ExpiryIndex,
     pub(super) names: OrdMap<(NameScope, SmolStr), SmolStr>,
@@ -135,9 +137,6 @@ pub(super) struct Indices {
     pub(super) application_counts: OrdMap<RegistryId, u64>,
     pub(super) labels: LabelIndex,
     pub(super) export_of_registry: OrdMap<RegistryId, ExportId>,
-    pub(super) operations_by_entity: RecordIndex<OperationsByEntity>,
-    pub(super) operations_by_time: RecordIndex<OperationsByAge>,
-    pub(super) removals: RemovalIndex,
     pub(super) idempotency_by_time: OrdSet<(Timestamp, SmolStr, IdempotencyKey)>,
     pub(super) tokens_by_time: Listing,
     pub(super) tokens_by_hash: OrdMap<TokenHash, TokenId>,

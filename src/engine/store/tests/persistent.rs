@@ -154,6 +154,7 @@ fn commands() -> Vec<Command> {
         Command::SettlePartitions(vec![(1, stamp)]),
         Command::SpoolTaken(vec![(0, stamp)]),
         Command::DiscardSpooled(vec![stamp]),
+        Command::DiscardOperations(vec![crate::domain::id::OperationId::new("op1")]),
         Command::Evacuate { node: 3, until: Some(now) },
         Command::Evacuate { node: 4, until: None },
         Command::SetStorage {

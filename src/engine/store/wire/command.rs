@@ -82,6 +82,9 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::TokenUsed { id, at } => {
             Body::TokenUsed(pb::TokenUse { id: id.to_string(), at: at.nanoseconds })
         }
+        Command::DiscardOperations(ids) => {
+            Body::DiscardOperations(pb::OperationIds { ids: ids.iter().map(ToString::to_string).collect() })
+        }
         Command::Tick { now } => Body::Tick(now.nanoseconds),
         Command::ChangePauses(PauseChange::Add(pause)) => Body::AddPause(pause_to_wire(*pause)),
         Command::ChangePauses(PauseChange::Remove(pause)) => Body::RemovePause(pause_to_wire(*pause)),
@@ -149,6 +152,9 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
             Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
         }
         Body::TokenUsed(used) => Command::TokenUsed { id: TokenId::new(used.id), at: time(used.at) },
+        Body::DiscardOperations(list) => {
+            Command::DiscardOperations(list.ids.into_iter().map(OperationId::new).collect())
+        }
         Body::Tick(now) => Command::Tick { now: time(now) },
         Body::AddPause(pause) => Command::ChangePauses(PauseChange::Add(pause_from_wire(pause))),
         Body::RemovePause(pause) => Command::ChangePauses(PauseChange::Remove(pause_from_wire(pause))),

@@ -51,7 +51,7 @@ fn samples() -> Vec<Record> {
             Record::Device(device) => Record::Device(unusual_device(device)),
             Record::Operation(operation) => {
                 let OperationResponse::Device(device) = &operation.response else { continue };
-                let response = OperationResponse::Device(unusual_device(device));
+                let response = OperationResponse::Device(unusual_device(&device.device()).into());
                 Record::Operation(Arc::new(Operation { response, ..Operation::clone(operation) }))
             }
             Record::Password { .. } => record.clone(),

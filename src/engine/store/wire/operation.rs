@@ -169,7 +169,7 @@ fn response_to_wire(response: &OperationResponse) -> Response {
     match response {
         OperationResponse::Empty => Response::Empty(pb::operation::Empty {}),
         OperationResponse::Registry(registry) => Response::Registry(registry_to_wire(registry)),
-        OperationResponse::Device(device) => Response::Device(device_to_wire(device)),
+        OperationResponse::Device(version) => Response::Device(device_to_wire(&version.device())),
         OperationResponse::Broker(broker) => Response::Broker(broker_to_wire(broker)),
         OperationResponse::Certificate(certificate) => {
             Response::Certificate(certificate_to_wire(certificate))
@@ -186,7 +186,7 @@ fn response_from_wire(response: Response, part: &str) -> Result<OperationRespons
     Ok(match response {
         Response::Empty(_) => OperationResponse::Empty,
         Response::Registry(registry) => OperationResponse::Registry(Arc::new(registry_from_wire(registry)?)),
-        Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device)?)),
+        Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device)?).into()),
         Response::Broker(broker) => OperationResponse::Broker(Arc::new(broker_from_wire(broker)?)),
         Response::Certificate(certificate) => {
             OperationResponse::Certificate(Arc::new(certificate_from_wire(certificate)?))

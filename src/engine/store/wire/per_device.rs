@@ -158,7 +158,7 @@ fn operation(mut fields: Fields<'_>) -> Option<Record> {
     let (created_by, number) = (fields.text(3)?.into(), fields.varint::<i32>(4)?);
     let kind = pb::operation::Kind::try_from(number).ok()?;
     let metadata = metadata_from_wire(kind, number, owner(fields.message(5)?)?, fields.text(6)?).ok()?;
-    let response = OperationResponse::Device(device(fields.message(9)?)?);
+    let response = OperationResponse::Device(device(fields.message(9)?)?.into());
     fields.finish(Record::Operation(Arc::new(Operation { id, created_at, created_by, metadata, response })))
 }
 

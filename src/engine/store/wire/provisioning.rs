@@ -14,7 +14,7 @@ use crate::domain::catalog::{
     Command, NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, Record,
 };
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
-use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use pb::onboarding_change::Step;
 use pb::onboarding_item::{Item, Name};
 
@@ -212,4 +212,13 @@ pub(super) fn provisioning_item_from_wire(wire: pb::OnboardingItem) -> Result<Re
         Item::Key(key) => ProvisioningItem::Key(digest(&key, "key of an authority")?),
     };
     Ok(Record::Onboarding { registry: RegistryId::new(wire.registry_id), item })
+}
+
+pub(super) fn restorable_to_wire(folder: &FolderId, digest: &[u8]) -> pb::RestorableCertificate {
+    pb::RestorableCertificate { folder_id: folder.to_string(), digest: Bytes::copy_from_slice(digest) }
+}
+
+pub(super) fn restorable_from_wire(wire: pb::RestorableCertificate) -> Result<Record, WireError> {
+    let digest = digest(&wire.digest, "restorable certificate")?;
+    Ok(Record::RestorableCertificate(FolderId::new(wire.folder_id), digest))
 }

@@ -29,7 +29,9 @@ use super::persistent::{
     pending_will_to_wire, persistent_from_wire, persistent_to_wire, shared_subscription_from_wire,
     shared_subscription_to_wire,
 };
-use super::provisioning::{provisioning_item_from_wire, provisioning_item_to_wire};
+use super::provisioning::{
+    provisioning_item_from_wire, provisioning_item_to_wire, restorable_from_wire, restorable_to_wire,
+};
 use super::quotas::{quotas_from_wire, quotas_to_wire};
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
@@ -313,6 +315,9 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
         Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
         Record::Pause(pause) => Item::Pause(pause_to_wire(*pause)),
+        Record::RestorableCertificate(folder, digest) => {
+            Item::RestorableCertificate(restorable_to_wire(folder, digest))
+        }
         Record::DataLoss(loss) => Item::DataLoss(loss_to_wire(loss)),
         Record::Evacuation { node, until } => {
             Item::Evacuation(pb::Evacuation { node: *node, until: Some(until.nanoseconds) })
@@ -397,6 +402,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
             settings: storage_from_wire(required(it.settings, "settings")?)?,
         },
         Item::Pause(pause) => Record::Pause(pause_from_wire(pause)),
+        Item::RestorableCertificate(certificate) => restorable_from_wire(certificate)?,
         Item::DataLoss(loss) => Record::DataLoss(loss_from_wire(loss)?),
         Item::Evacuation(it) => {
             Record::Evacuation { node: it.node, until: time(required(it.until, "until")?) }

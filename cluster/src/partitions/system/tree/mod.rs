@@ -28,6 +28,7 @@ use lsm_tree::{
     SequenceNumberCounter, UserKey, ValueType,
 };
 use parking_lot::Mutex;
+use rookery_thresholds::Threshold;
 
 use self::compaction::CompactionProgress;
 use self::errors::TreeErrors;
@@ -37,7 +38,7 @@ use super::budget::SpaceBudget;
 use crate::partitions::environment::{Scan, Tree, TreeWrite};
 use crate::storage::lsm_files::{self, TableFile};
 
-const CACHE_BYTES: u64 = 16 << 20;
+const CACHE_BYTES: Threshold<u64> = Threshold::new(16 << 20, 128 << 10);
 const BLOCK_BYTES: u32 = 16 * 1024;
 const COMPRESSION: CompressionType = CompressionType::Lz4;
 /// The manifest counts the runs of a level in one byte, and the library does not check for overflow.
@@ -46,6 +47,7 @@ const UNCOMPACTED_RUNS_MAX: usize = 250;
 pub(super) struct LsmTree {
     path: PathBuf,
     tree: AnyTree,
+    cache: Arc<Cache>,
     /// Numbers the writes, and the versions of the tree.
     sequence: SequenceNumberCounter,
     /// Locked for a write, for the start of a read, and while the memtable is rotated. Writes go straight into the
@@ -92,8 +94,9 @@ impl LsmTree {
         let tables = if lsm_files::exists(path)? { lsm_files::read_manifest(path)? } else { Vec::new() };
         tables.iter().try_for_each(TableFile::verify_footer)?;
         let sequence = SequenceNumberCounter::default();
+        let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES.get()));
         let config = Config::new(path, sequence.clone(), SequenceNumberCounter::default())
-            .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)))
+            .use_cache(Arc::clone(&cache))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .data_block_compression_policy(CompressionPolicy::all(COMPRESSION))
             // The filter or index of a table with small records has megabytes. The cache would not keep such a block.
@@ -109,6 +112,7 @@ impl LsmTree {
             memtable: Mutex::new(tree.active_memtable()),
             errors: Arc::new(TreeErrors::new(tree.clone())),
             tree,
+            cache,
             sequence,
             budget,
             progress: Mutex::default(),
@@ -207,6 +211,10 @@ impl Tree for LsmTree {
             }
             other => other,
         }
+    }
+
+    fn cached_bytes(&self) -> u64 {
+        self.cache.size()
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -76,6 +76,7 @@ impl Catalog {
             self.insert_certificate(owner, Arc::clone(certificate));
             return Ok(());
         };
+        self.index.certificate_text_bytes += certificate.certificate_data.len();
         let attached = self.devices.change(id, |record| {
             let before = DeviceExpiries::of(&record.credentials);
             record.credentials.add_certificate(Arc::clone(certificate));

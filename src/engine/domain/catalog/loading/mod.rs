@@ -3,16 +3,18 @@
 //! No record depends on the device indices, the operations or the stored messages. Each of these *sections* is
 //! therefore a job on a clone of the catalog, which the caller can give to another thread.
 //!
-//! Reading order: [`single`] records; [`runs`] of records, and of [`certificates`]; this file, which schedules them.
+//! Reading order: [`single`] records; [`runs`] of records, of [`certificates`] and of [`operations`]; this file, which
+//! schedules them.
 
 mod certificates;
+mod operations;
 mod runs;
 mod single;
 
 use std::iter::Peekable;
 
 pub use self::runs::ImportError;
-use self::runs::{ActivityRun, activity, device, message, operation, persistent_session, take_run};
+use self::runs::{ActivityRun, activity, device, message, persistent_session, take_run};
 use super::record::Record;
 use super::resources::device_table::DeviceRecords;
 use super::state::Catalog;
@@ -85,7 +87,7 @@ impl Loader {
             self.begin(Section::DeviceIndices, |catalog| catalog.index_devices(run))?;
         } else if let Some(run) = take_run(records, certificates::certificate) {
             self.catalog.load_certificates(&run)?;
-        } else if let Some(run) = take_run(records, operation) {
+        } else if let Some(run) = operations::take_operations(records, &self.catalog.devices) {
             self.begin(Section::Operations, |catalog| catalog.load_operations(run))?;
         } else if let Some(run) = take_run(records, message) {
             self.begin(Section::Messages, move |catalog| catalog.load_messages(&run))?;
@@ -128,12 +130,7 @@ impl Loader {
                     catalog.index.devices_by_name = loaded.index.devices_by_name;
                     catalog.index.devices_by_registry = loaded.index.devices_by_registry;
                 }
-                Section::Operations => {
-                    catalog.operations = loaded.operations;
-                    catalog.index.operations_by_entity = loaded.index.operations_by_entity;
-                    catalog.index.operations_by_time = loaded.index.operations_by_time;
-                    catalog.index.removals = loaded.index.removals;
-                }
+                Section::Operations => catalog.operations = loaded.operations,
                 Section::Messages => {
                     catalog.messages = loaded.messages;
                     catalog.usage.stored_bytes = loaded.usage.stored_bytes;

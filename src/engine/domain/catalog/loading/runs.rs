@@ -19,7 +19,7 @@ use crate::domain::catalog::queries::orders::{
 use crate::domain::catalog::queries::record_index::RecordOrder;
 use crate::domain::catalog::record::Record;
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::resources::operation::{Operation, OperationResponse};
+use crate::domain::catalog::resources::operation::{Operation, OperationMetadata, OperationResponse};
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::id::DeviceId;
 use crate::domain::principal::SpaceId;
@@ -55,7 +55,7 @@ type PersistentRecord = (Arc<Session>, Arc<Persistence>, Option<Arc<Seen>>);
 /// Takes records for as long as `select` accepts them; `None` if there is no such record.
 pub(super) fn take_run<T>(
     records: &mut Peekable<impl Iterator<Item = (u64, Record)>>,
-    select: impl Fn(&Record) -> Option<T>,
+    mut select: impl FnMut(&Record) -> Option<T>,
 ) -> Option<Run<T>> {
     let mut run = Vec::new();
     while let Some(next) = records.peek().and_then(|(position, it)| Some((*position, select(it)?))) {
@@ -68,11 +68,6 @@ pub(super) fn take_run<T>(
 pub(super) fn device(record: &Record) -> Option<Arc<Device>> {
     let Record::Device(device) = record else { return None };
     Some(Arc::clone(device))
-}
-
-pub(super) fn operation(record: &Record) -> Option<Arc<Operation>> {
-    let Record::Operation(operation) = record else { return None };
-    Some(Arc::clone(operation))
 }
 
 pub(super) fn message(record: &Record) -> Option<(SpaceId, Arc<StoredMessage>)> {
@@ -134,12 +129,13 @@ impl Catalog {
             self.share_device(Arc::make_mut(operation));
         }
         for (_, operation) in leaf_filling(&run) {
-            self.index.operations_by_entity.insert(operation);
+            self.operations.by_entity.insert(operation);
         }
         sort::<OperationsByAge>(&mut run);
         for (_, operation) in leaf_filling(&run) {
-            self.index.operations_by_time.insert(operation);
-            self.index.removals.insert(operation);
+            self.operations.by_time.insert(operation);
+            self.operations.removals.insert(operation);
+            self.operations.count(operation);
         }
         // Snapshots are in the order of the IDs.
         run.sort_unstable_by_key(|(position, _)| *position);
@@ -148,7 +144,7 @@ impl Catalog {
             |a, b| a.id == b.id,
             |operation| {
                 check_new(
-                    self.operations.insert(operation).is_none(),
+                    self.operations.by_id.insert(operation).is_none(),
                     Resource::Operation,
                     operation.id.as_str(),
                 )
@@ -156,12 +152,13 @@ impl Catalog {
         )
     }
 
-    /// Makes an operation share its device with the table, as it did before the snapshot.
+    /// Makes the operation that created a device share the record with the table, as it did before the snapshot.
     fn share_device(&self, operation: &mut Operation) {
-        if let OperationResponse::Device(device) = &mut operation.response
-            && let Some(current) = self.devices.get(&device.id).filter(|current| *current == device)
+        if let OperationMetadata::CreateDevice { id } = &operation.metadata
+            && let OperationResponse::Device(version) = &mut operation.response
+            && let Some(current) = self.devices.get(id).filter(|current| **current == version.device())
         {
-            *device = Arc::clone(current);
+            *version = Arc::clone(current).into();
         }
     }
 

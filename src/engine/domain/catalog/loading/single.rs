@@ -46,6 +46,7 @@ impl Catalog {
                 check_new(is_new, Resource::Operation, record.operation_id.as_str())?;
                 self.insert_key(record);
             }
+            Record::RestorableCertificate(folder, digest) => self.restorable.insert(folder, digest),
             Record::Token(token) => self.insert_checked_token(&token)?,
             Record::Silence(item) => self.insert_silence_item(item)?,
             Record::Epoch { node, epoch } => self.insert_epoch(node, epoch)?,

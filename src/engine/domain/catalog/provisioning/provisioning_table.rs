@@ -140,6 +140,17 @@ impl ProvisioningTable {
         self.by_registry.iter().flat_map(|(registry, it)| it.items().map(move |item| (registry, item)))
     }
 
+    /// The estimated memory of all names and revocations.
+    pub(in crate::domain::catalog) fn memory_bytes(&self) -> u64 {
+        const NAME_BYTES: usize = 400;
+        const REVOCATION_BYTES: usize = 70;
+        let of_registry = |it: &Arc<Provisioning>| {
+            (it.names.len() + it.external.records.len()) * NAME_BYTES
+                + (it.retired.len() + it.stripped.len()) * REVOCATION_BYTES
+        };
+        self.by_registry.values().map(of_registry).sum::<usize>() as u64
+    }
+
     /// Replaces a registry's CAs with an already validated list.
     pub(in crate::domain::catalog) fn replace(
         &mut self,

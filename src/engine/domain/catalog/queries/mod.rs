@@ -4,6 +4,7 @@
 //! [`recently_offline`], [`session_query`] and [`stored_query`]. `reference` resolves text that may be an ID or a name.
 //! [`insertion_order`] makes the trees of a loaded catalog compact. [`certificate_query`] lists certificates in their
 //! [`certificate_order`], and [`alias_query`] lists topic aliases. Listings across registries [`merge`] sorted lists.
+//! [`memory_estimate`] sizes the tables.
 
 pub(super) mod alias_query;
 pub(super) mod certificate_order;
@@ -11,6 +12,7 @@ pub(super) mod certificate_query;
 pub(super) mod device_search;
 pub(super) mod insertion_order;
 pub(super) mod listing;
+mod memory_estimate;
 pub(super) mod merge;
 pub(super) mod orders;
 pub mod page;

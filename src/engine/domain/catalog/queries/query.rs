@@ -9,7 +9,7 @@ use super::listing::{ALL, Listing};
 use super::merge::merge_by_key;
 use super::orders::DevicesByName;
 use super::page::{Page, PageRequest, PageToken};
-use super::record_index::{RecordIndex, RecordOrder, id_key};
+use super::record_index::{RecordIndex, RecordOrder};
 use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, RegistryStatus, Resource};
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::device_table::DeviceRecord;
@@ -106,7 +106,7 @@ impl Catalog {
 
     /// The operation with this ID, unless it has expired or was evicted (U-D6).
     pub fn operation(&self, id: &OperationId) -> Option<&Arc<Operation>> {
-        self.operations.get(id_key(id.as_str()))
+        self.operations.get(id.as_str())
     }
 
     /// The token with this ID.
@@ -200,7 +200,7 @@ impl Catalog {
 
     /// The operations of a registry, device or broker, oldest first. They remain after the entity is deleted.
     pub fn operations_of(&self, owner: &Owner, page: &PageRequest) -> Page<Arc<Operation>> {
-        collect_page(listed(&self.index.operations_by_entity, owner.id(), page), page.size)
+        collect_page(listed(&self.operations.by_entity, owner.id(), page), page.size)
     }
 
     /// All tokens, by creation time then ID.

@@ -51,6 +51,10 @@ impl<O: RecordOrder> RecordIndex<O> {
         self.0.get(&key as &dyn HasKey).map(|entry| &entry.0)
     }
 
+    pub(in crate::domain::catalog) fn first(&self) -> Option<&Arc<O::Record>> {
+        self.0.get_min().map(|entry| &entry.0)
+    }
+
     /// Whether one index is a clone of the other, and neither has changed since.
     pub(in crate::domain::catalog) fn ptr_eq(&self, other: &Self) -> bool {
         self.0.ptr_eq(&other.0)

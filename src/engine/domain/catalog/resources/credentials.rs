@@ -172,7 +172,7 @@ impl Catalog {
                     let certificate = Arc::new(certificate.with_text(text));
                     let response = OperationResponse::Certificate(certificate);
                     let cleaned = Arc::new(Operation { response, ..Operation::clone(operation) });
-                    self.insert_operation(&cleaned);
+                    self.operations.insert(&cleaned);
                 }
             }
         }
@@ -254,6 +254,7 @@ impl Catalog {
 
     fn index_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
         self.index.certificates.insert(certificate.digest, owner.clone());
+        self.index.certificate_text_bytes += certificate.certificate_data.len();
         if let Some(principal) = self.principal(owner.id()) {
             self.index.certificate_order.insert(principal.space(), certificate);
         }
@@ -262,6 +263,8 @@ impl Catalog {
     /// The owner must still exist.
     fn unindex_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
         self.index.certificates.remove(&certificate.digest);
+        self.index.certificate_text_bytes -= certificate.certificate_data.len();
+        self.restorable.remove(&certificate.digest);
         if let Some(principal) = self.principal(owner.id()) {
             self.index.certificate_order.remove(&principal.space(), certificate);
         }

@@ -38,6 +38,9 @@ pub(in crate::domain::catalog) struct DeviceRecords {
     records: OrdMap<DeviceId, Arc<DeviceRecord>>,
     /// The sum of [`DeviceRecord::optional_parts`].
     optional_parts: usize,
+    passwords: usize,
+    /// The sum of [`Device::memory_bytes`].
+    device_bytes: u64,
 }
 
 impl DeviceRecords {
@@ -56,6 +59,14 @@ impl DeviceRecords {
 
     pub(in crate::domain::catalog) fn len(&self) -> usize {
         self.records.len()
+    }
+
+    pub(in crate::domain::catalog) fn password_count(&self) -> usize {
+        self.passwords
+    }
+
+    pub(in crate::domain::catalog) fn device_bytes(&self) -> u64 {
+        self.device_bytes
     }
 
     /// The table's share of the catalog's record weight, which all releases must calculate alike.
@@ -82,12 +93,16 @@ impl DeviceRecords {
     pub(in crate::domain::catalog) fn add(&mut self, device: &Arc<Device>) -> bool {
         let record =
             DeviceRecord { device: Arc::clone(device), credentials: Credentials::default(), activity: None };
+        self.device_bytes += device.memory_bytes();
         self.records.insert(device.id.clone(), Arc::new(record)).is_none()
     }
 
     /// Adds a device, or replaces its earlier version and keeps the credentials and the activity.
     pub(in crate::domain::catalog) fn store(&mut self, device: &Arc<Device>) {
-        if self.change(&device.id, |record| record.device = Arc::clone(device)).is_none() {
+        let replace = |record: &mut DeviceRecord| std::mem::replace(&mut record.device, Arc::clone(device));
+        if let Some(before) = self.change(&device.id, replace) {
+            self.device_bytes = self.device_bytes - before.memory_bytes() + device.memory_bytes();
+        } else {
             self.add(device);
         }
     }
@@ -100,13 +115,17 @@ impl DeviceRecords {
     ) -> Option<T> {
         let record = Arc::make_mut(self.records.get_mut(id)?);
         self.optional_parts -= record.optional_parts();
+        self.passwords -= record.credentials.passwords.len();
         let result = change(record);
+        self.passwords += record.credentials.passwords.len();
         self.optional_parts += record.optional_parts();
         Some(result)
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, id: &DeviceId) {
         if let Some(record) = self.records.remove(id) {
+            self.passwords -= record.credentials.passwords.len();
+            self.device_bytes -= record.device.memory_bytes();
             self.optional_parts -= record.optional_parts();
         }
     }

@@ -47,7 +47,7 @@ impl Catalog {
         self.insert_new_credentials(&Owner::Device(id.clone()), at, input.credentials);
         events.push(Event::NamesChanged { registry: device.registry_id.clone() });
         self.note_lifecycle((&device.registry_id, &id), LifecycleKind::Created, Some(at), None, events);
-        Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device)))
+        Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device.into())))
     }
 
     /// Inserts a device into the table and its indices. The registry must exist. An earlier version of the device must
@@ -147,7 +147,7 @@ impl Catalog {
             );
         }
         self.device_access_changed(&before, &device, events);
-        Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device)))
+        Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device.into())))
     }
 
     /// Disconnects a disabled device. Otherwise, if its aliases changed, retries the assignment of waiting commands.

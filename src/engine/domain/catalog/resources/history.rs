@@ -2,16 +2,28 @@
 
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
+use super::operation_table::memory_bytes_of;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::OperationId;
+use crate::domain::quota::CatalogLimits;
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of records that one mutation removes, per table and reason. A mutation adds only one record, so any
 /// excess shrinks over time.
 const REMOVED_PER_MUTATION_MAX: usize = 64;
+
+const REMOVED_PER_TICK_MAX: Threshold = Threshold::new(500, 2);
+
+/// Operations that expire within this time of each other share a tick.
+const EXPIRY_DELAY_S: u64 = 60;
+
+/// Younger operations are never discarded for lack of memory, because their callers may still poll them.
+const DISCARD_AGE_MIN_S: u64 = 60;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -35,8 +47,8 @@ impl Catalog {
     /// evicted oldest first, so the deletion is kept for as long as any earlier operation.
     pub fn last_deleted_at(&self, id: &str) -> Option<Timestamp> {
         use OperationMetadata::{DeleteBroker, DeleteDevice, DeleteRegistry};
-        self.index
-            .operations_by_entity
+        self.operations
+            .by_entity
             .of(id)
             .filter(|it| {
                 matches!(it.metadata, DeleteRegistry { .. } | DeleteDevice { .. } | DeleteBroker { .. })
@@ -61,29 +73,87 @@ impl Catalog {
             self.make_room_for_key();
             self.insert_key(Arc::new(IdempotencyRecord { subject, key, operation_id: id.clone(), at }));
         }
-        let operation = Arc::new(Operation { id, created_at: at, created_by, metadata, response });
+        let mut operation = Operation { id, created_at: at, created_by, metadata, response };
+        if let Some(version) = operation.updated_device()
+            && let Some(base) = self.operations.latest_base(version.base().id.as_str())
+        {
+            version.rebase(base);
+        }
+        let operation = Arc::new(operation);
         self.make_room_for_operation(operation.metadata.entity_id());
-        self.insert_operation(&operation);
+        self.operations.insert(&operation);
+        self.record_teardown(&operation);
         operation
     }
 
-    /// Inserts an operation into the table and its indices, or replaces an earlier version.
-    pub(in crate::domain::catalog) fn insert_operation(&mut self, operation: &Arc<Operation>) {
-        self.index.operations_by_entity.insert(operation);
-        self.index.operations_by_time.insert(operation);
-        self.index.removals.insert(operation);
-        self.operations.insert(operation);
+    /// The number of operations in the history.
+    pub fn operation_count(&self) -> u64 {
+        self.operations.len() as u64
     }
 
-    fn remove_operation(&mut self, operation: &Operation) {
-        self.index.operations_by_entity.remove_record(operation);
-        self.index.operations_by_time.remove_record(operation);
-        self.index.removals.remove(operation);
-        self.operations.remove_record(operation);
+    /// The estimated memory of the [plain updates](Operation::is_plain_update) in the history.
+    pub fn update_history_bytes(&self) -> u64 {
+        self.operations.plain_update_bytes()
     }
 
-    fn oldest_operation(&self) -> Option<Arc<Operation>> {
-        self.index.operations_by_time.iter().next().cloned()
+    /// The oldest plain updates that no client needs for a retry, up to about `bytes` of memory. This may read the
+    /// whole history, so call it on a view.
+    pub fn discardable_operations(&self, mut bytes: u64, now: Timestamp) -> Vec<OperationId> {
+        let old_enough =
+            self.operations.by_time.iter().take_while(|it| is_expired(it.created_at, DISCARD_AGE_MIN_S, now));
+        let mut selected = Vec::new();
+        for operation in old_enough.filter(|it| it.is_plain_update() && !self.has_live_key(it, now)) {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(memory_bytes_of(operation));
+            selected.push(operation.id.clone());
+        }
+        selected
+    }
+
+    /// A key has the time of its operation, so the index by time finds the key.
+    fn has_live_key(&self, operation: &Operation, now: Timestamp) -> bool {
+        if is_expired(operation.created_at, self.limits.idempotency_retention_s, now) {
+            return false;
+        }
+        let first = (operation.created_at, SmolStr::default(), IdempotencyKey::default());
+        let keys =
+            self.index.idempotency_by_time.range(first..).take_while(|(at, ..)| *at == operation.created_at);
+        keys.filter_map(|(_, subject, key)| self.idempotency.get(&(subject.clone(), key.clone())))
+            .any(|record| record.operation_id == operation.id)
+    }
+
+    pub(in crate::domain::catalog) fn discard_operations(&mut self, ids: &[OperationId]) {
+        for id in ids {
+            if let Some(operation) = self.operation(id).filter(|it| it.is_plain_update()).cloned() {
+                self.operations.remove(&operation);
+            }
+        }
+    }
+
+    /// When a tick should remove expired operations.
+    pub(in crate::domain::catalog) fn next_history_expiry(&self) -> Option<Timestamp> {
+        let retention_s = self.tick_retention_s()?;
+        let expires_at = self.running_time.deadline(self.operations.oldest()?.created_at, retention_s);
+        Some(expires_at.plus_seconds(EXPIRY_DELAY_S))
+    }
+
+    /// Removes some expired operations and idempotency keys. Ticks count running time, so that a clock that jumps
+    /// ahead does not erase the deletions that `apply` warns about.
+    pub(in crate::domain::catalog) fn expire_history(&mut self, now: Timestamp) {
+        let Some(retention_s) = self.tick_retention_s() else { return };
+        let count_max = REMOVED_PER_TICK_MAX.get();
+        self.operations
+            .remove_expired(count_max, |it| self.running_time.deadline(it.created_at, retention_s) < now);
+        // A key that is older than every operation can no longer answer a retry.
+        let oldest = self.operations.oldest().map(|it| it.created_at);
+        self.remove_expired_keys(count_max, |at| oldest.is_none_or(|oldest| at < oldest));
+    }
+
+    /// `None` if ticks remove no operations.
+    fn tick_retention_s(&self) -> Option<u32> {
+        u32::try_from(self.limits.operation_retention_s).ok().filter(|_| self.has(Gate::HISTORY_EXPIRY))
     }
 
     pub(in crate::domain::catalog) fn insert_key(&mut self, record: Arc<IdempotencyRecord>) {
@@ -100,19 +170,17 @@ impl Catalog {
 
     /// Removes a bounded number of expired operations and idempotency keys.
     fn forget_expired(&mut self, now: Timestamp) {
-        for _ in 0..REMOVED_PER_MUTATION_MAX {
-            match self.oldest_operation() {
-                Some(oldest) if is_expired(oldest.created_at, self.limits.operation_retention_s, now) => {
-                    self.remove_operation(&oldest);
-                }
-                _ => break,
-            }
-        }
-        for _ in 0..REMOVED_PER_MUTATION_MAX {
+        let CatalogLimits { operation_retention_s, idempotency_retention_s, .. } = self.limits;
+        self.operations.remove_expired(REMOVED_PER_MUTATION_MAX, |it| {
+            is_expired(it.created_at, operation_retention_s, now)
+        });
+        self.remove_expired_keys(REMOVED_PER_MUTATION_MAX, |at| is_expired(at, idempotency_retention_s, now));
+    }
+
+    fn remove_expired_keys(&mut self, count_max: usize, is_expired: impl Fn(Timestamp) -> bool) {
+        for _ in 0..count_max {
             match self.index.idempotency_by_time.get_min().cloned() {
-                Some((at, subject, key)) if is_expired(at, self.limits.idempotency_retention_s, now) => {
-                    self.remove_key(&subject, &key);
-                }
+                Some((at, subject, key)) if is_expired(at) => self.remove_key(&subject, &key),
                 _ => break,
             }
         }
@@ -122,19 +190,19 @@ impl Catalog {
     /// new operation is the oldest, but clients still need to read it.
     fn make_room_for_operation(&mut self, entity: &str) {
         // A stored count is not worthwhile, because nearly all entities are devices with one operation.
-        let held = || self.index.operations_by_entity.of(entity);
+        let held = || self.operations.by_entity.of(entity);
         let kept = self.limits.operations_per_resource_max.max(1) - 1;
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
         let oldest = held().take(surplus.min(REMOVED_PER_MUTATION_MAX)).cloned();
         for oldest in oldest.collect::<Vec<_>>() {
-            self.remove_operation(&oldest);
+            self.operations.remove(&oldest);
         }
         for _ in 0..REMOVED_PER_MUTATION_MAX {
             if (self.operations.len() as u64) < self.limits.operations_max.max(1) {
                 break;
             }
-            let Some(oldest) = self.oldest_operation() else { break };
-            self.remove_operation(&oldest);
+            let Some(oldest) = self.operations.oldest().cloned() else { break };
+            self.operations.remove(&oldest);
         }
     }
 

@@ -6,7 +6,9 @@
 //! ([`put_command`], [`put_result`]); [`parts`] for commands that exceed one log entry. [`operation`] and [`history`]
 //! record API changes. [`applications`] and the [`label_index`] serve rules for users and services. Registries and
 //! brokers have [`space_settings`], which the [`setting_table`] lists.
+//! The [`operation_table`] holds the history, with a [`device_version`] for each change of a device.
 //! Operations describe their [`removals`], and the [`removal_index`] finds the [`revivals`] of a fleet file.
+//! The [`restorable_table`] lets a fleet file rebuild a registry whose deletion has left the history.
 //! [`expiries`] and the [`expiry_index`] count expiring device certificates.
 
 pub(super) mod aliases;
@@ -16,6 +18,7 @@ pub(super) mod brokers;
 pub(super) mod credential_lookup;
 pub(super) mod credentials;
 pub(super) mod device_table;
+mod device_version;
 pub(super) mod devices;
 pub(super) mod entries;
 pub(super) mod expiries;
@@ -26,6 +29,7 @@ pub(super) mod label_index;
 pub(super) mod login_index;
 pub(super) mod new_credentials;
 pub mod operation;
+pub(super) mod operation_table;
 pub(super) mod parts;
 pub(super) mod put;
 pub(super) mod put_command;
@@ -33,6 +37,7 @@ pub(super) mod put_result;
 pub(super) mod registries;
 pub(super) mod removal_index;
 pub(super) mod removals;
+pub(super) mod restorable_table;
 pub(super) mod revivals;
 pub(super) mod rules;
 pub(super) mod setting_table;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::domain::catalog::entity::{Broker, Device, Export, Owner, Registry, Resource};
+pub use super::device_version::DeviceVersion;
+use crate::domain::catalog::entity::{Broker, Export, Owner, Registry, Resource};
 use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint};
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
@@ -20,6 +21,26 @@ pub struct Operation {
     pub created_by: SmolStr,
     pub metadata: OperationMetadata,
     pub response: OperationResponse,
+}
+
+// With the two counters of its `Arc`, an operation must stay within the allocator's size class of 128 bytes.
+const _: () = assert!(size_of::<Operation>() <= 112);
+
+impl Operation {
+    /// Whether this is an update that removed no credential. No decision of the catalog depends on such an operation.
+    pub fn is_plain_update(&self) -> bool {
+        use OperationMetadata::{UpdateBroker, UpdateDevice, UpdateRegistry};
+        matches!(self.metadata, UpdateRegistry { .. } | UpdateDevice { .. } | UpdateBroker { .. })
+            && self.response.removal().is_none()
+    }
+
+    /// The device that an update has recorded.
+    pub(in crate::domain::catalog) fn updated_device(&mut self) -> Option<&mut DeviceVersion> {
+        match (&self.metadata, &mut self.response) {
+            (OperationMetadata::UpdateDevice { .. }, OperationResponse::Device(version)) => Some(version),
+            _ => None,
+        }
+    }
 }
 
 /// The type of an operation, and the affected resource. Every device has an operation, so the variants with two IDs
@@ -117,7 +138,7 @@ pub enum OperationResponse {
     Empty,
     Registry(Arc<Registry>),
     /// A device, without monitoring data.
-    Device(Arc<Device>),
+    Device(DeviceVersion),
     Broker(Arc<Broker>),
     /// An added certificate.
     Certificate(Arc<Certificate>),
@@ -188,7 +209,7 @@ pub struct AddedPassword {
 }
 
 /// A client's key for a request, so that a retry does not act twice (U-P9).
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct IdempotencyKey {
     /// The API method. Keys are scoped to their method.
     pub method: SmolStr,

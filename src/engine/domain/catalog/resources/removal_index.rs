@@ -4,51 +4,102 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use sha2::{Digest as _, Sha256};
 
-use super::operation::{Operation, Removal};
+use super::operation::{Operation, OperationMetadata, Removal};
 use crate::domain::credential::CertificateDigest;
-use crate::domain::id::FolderId;
+use crate::domain::id::{FolderId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// A truncated SHA-256 of a search key, which needs much less memory than the key's strings. Every search key includes
 /// the folder, so a search never finds an operation of another folder.
 pub(super) type RemovalKey = [u8; 16];
 
-/// Sorted by search key, then newest first. The digest of the operation's ID makes each entry unique.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::domain::catalog) struct RemovalIndex(OrdMap<IndexEntry, Arc<Operation>>);
+pub(in crate::domain::catalog) struct RemovalIndex {
+    /// Sorted by search key, then newest first. The digest of the operation's ID makes each entry unique.
+    by_key: OrdMap<IndexEntry, Arc<Operation>>,
+    /// The certificates whose latest removal in a folder was the deletion of a device, by the device's registry.
+    /// Deleting the registry therefore needs no walk of the history. No set is empty.
+    of_deleted_devices: OrdMap<(FolderId, RegistryId), OrdSet<CertificateDigest>>,
+}
 
 type IndexEntry = (RemovalKey, Reverse<Timestamp>, RemovalKey);
 
 impl RemovalIndex {
     pub(in crate::domain::catalog) fn insert(&mut self, operation: &Arc<Operation>) {
-        for entry in entries(operation) {
-            self.0.insert(entry, Arc::clone(operation));
+        let Some(removal) = operation.response.removal() else { return };
+        self.unlist_certificates(removal);
+        for entry in entries(operation, removal) {
+            self.by_key.insert(entry, Arc::clone(operation));
         }
+        self.list_certificates(removal);
     }
 
     pub(super) fn remove(&mut self, operation: &Operation) {
-        for entry in entries(operation) {
-            self.0.remove(&entry);
+        let Some(removal) = operation.response.removal() else { return };
+        self.unlist_certificates(removal);
+        for entry in entries(operation, removal) {
+            self.by_key.remove(&entry);
+        }
+        self.list_certificates(removal);
+    }
+
+    /// The certificates that were last removed by deleting a device of this registry.
+    pub(super) fn of_deleted_devices(
+        &self,
+        folder: &FolderId,
+        registry: &RegistryId,
+    ) -> Option<&OrdSet<CertificateDigest>> {
+        self.of_deleted_devices.get(&(folder.clone(), registry.clone()))
+    }
+
+    fn list_certificates(&mut self, removal: &Removal) {
+        for digest in &removal.certificates {
+            if let Some(registry) = self.registry_of_deleted_device(&removal.folder_id, digest) {
+                self.of_deleted_devices.entry(registry).or_default().insert(*digest);
+            }
         }
     }
 
+    fn unlist_certificates(&mut self, removal: &Removal) {
+        for digest in &removal.certificates {
+            if let Some(registry) = self.registry_of_deleted_device(&removal.folder_id, digest)
+                && let Some(digests) = self.of_deleted_devices.get_mut(&registry)
+            {
+                digests.remove(digest);
+                if digests.is_empty() {
+                    self.of_deleted_devices.remove(&registry);
+                }
+            }
+        }
+    }
+
+    fn registry_of_deleted_device(
+        &self,
+        folder: &FolderId,
+        digest: &CertificateDigest,
+    ) -> Option<(FolderId, RegistryId)> {
+        let (latest, removal) = self.find(certificate_key(folder, digest)).next()?;
+        let (registry, _) = removal.registry.as_ref()?;
+        matches!(latest.metadata, OperationMetadata::DeleteDevice { .. })
+            .then(|| (folder.clone(), registry.clone()))
+    }
+
     pub(in crate::domain::catalog) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_key.is_empty()
     }
 
     /// The operations with this key, newest first.
     pub(super) fn find(&self, key: RemovalKey) -> impl Iterator<Item = (&Operation, &Removal)> {
         let first: IndexEntry = (key, Reverse(Timestamp::from_nanoseconds(u64::MAX)), [0; 16]);
-        let found = self.0.range(first..).take_while(move |(entry, _)| entry.0 == key);
+        let found = self.by_key.range(first..).take_while(move |(entry, _)| entry.0 == key);
         found.filter_map(|(_, operation)| Some((operation.as_ref(), operation.response.removal()?)))
     }
 }
 
-fn entries(operation: &Operation) -> Vec<IndexEntry> {
-    let Some(removal) = operation.response.removal() else { return Vec::new() };
+fn entries(operation: &Operation, removal: &Removal) -> Vec<IndexEntry> {
     let registry = removal.registry.as_ref().map(|(id, name)| (id.as_str(), name.as_str()));
     let mut keys = owner_keys(&removal.folder_id, operation.metadata.entity_id(), &removal.name, registry);
     keys.extend(removal.certificates.iter().map(|digest| certificate_key(&removal.folder_id, digest)));

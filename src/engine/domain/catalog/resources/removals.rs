@@ -3,7 +3,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::operation::{OperationResponse, Removal, RemovedPassword};
+use super::operation::{Operation, OperationMetadata, OperationResponse, Removal, RemovedPassword};
 use super::put_result::{Difference, PutResult};
 use crate::domain::catalog::command::Change;
 use crate::domain::catalog::entity::Owner;
@@ -42,6 +42,19 @@ impl Catalog {
             |held| found.contains(&Difference::Certificate { fingerprint: held.clone(), is_added: false }),
             |held| found.contains(&Difference::Password { id: held.clone(), is_added: false }),
         )
+    }
+
+    /// If the operation has deleted a registry that leaves revocations behind, records the certificates of its deleted
+    /// devices as restorable. Devices whose deletion has already left the history stay revoked.
+    pub(super) fn record_teardown(&mut self, operation: &Operation) {
+        if let OperationMetadata::DeleteRegistry { id } = &operation.metadata
+            && self.has(Gate::TEARDOWN_RECORDS)
+            && self.provisioning.get(id).is_some()
+            && let Some(Removal { folder_id, .. }) = operation.response.removal()
+            && let Some(digests) = self.operations.removals.of_deleted_devices(folder_id, id)
+        {
+            self.restorable.extend(folder_id.clone(), digests.clone());
+        }
     }
 
     fn removal_from(

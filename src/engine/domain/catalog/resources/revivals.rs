@@ -58,12 +58,14 @@ impl Catalog {
         let Some(subject) = self.subject_of(put) else { return found };
         let unregistered = put.credentials.certificates.iter();
         for certificate in unregistered.filter(|it| !self.index.certificates.contains_key(&it.digest)) {
-            let last = self.index.removals.find(certificate_key(subject.folder, &certificate.digest)).next();
+            let last =
+                self.operations.removals.find(certificate_key(subject.folder, &certificate.digest)).next();
             if last.is_some_and(|(it, removal)| removal.is_by_prune() && it.created_at >= started_at) {
                 continue;
             }
             if subject.registry.is_some_and(|registry| self.is_revoked_in(&registry.id, certificate))
                 && !last.is_some_and(|(operation, removal)| self.is_teardown(operation, removal))
+                && !self.restorable.contains(subject.folder, &certificate.digest)
             {
                 found.revoked.push(certificate.clone());
                 if last.is_some_and(|(operation, removal)| self.is_only_pruned(operation, removal)) {
@@ -105,7 +107,7 @@ impl Catalog {
     fn is_only_pruned(&self, operation: &Operation, removal: &Removal) -> bool {
         let keys = owner_keys(&removal.folder_id, operation.metadata.entity_id(), "", None);
         let newest_first =
-            keys.into_iter().flat_map(|key| self.index.removals.find(key)).take(REMOVALS_READ_MAX);
+            keys.into_iter().flat_map(|key| self.operations.removals.find(key)).take(REMOVALS_READ_MAX);
         let mut later = newest_first.take_while(|(it, _)| it.created_at >= operation.created_at);
         (removal.is_by_prune() || removal.is_pruned_device)
             && !later.any(|(it, removed)| {
@@ -160,7 +162,7 @@ impl Catalog {
 
     /// The removals from the entity and its predecessors, newest first.
     fn removals_of(&self, subject: &PutSubject<'_>) -> Vec<(&Operation, &Removal)> {
-        if self.index.removals.is_empty() {
+        if self.operations.removals.is_empty() {
             return Vec::new();
         }
         let registry = subject.registry.map(|it| (it.id.as_str(), it.attributes.name.as_str()));
@@ -175,7 +177,7 @@ impl Catalog {
         };
         let mut found = Vec::new();
         for key in owner_keys(subject.folder, subject.owner.id(), subject.name, registry) {
-            for (operation, removal) in self.index.removals.find(key).take(REMOVALS_READ_MAX) {
+            for (operation, removal) in self.operations.removals.find(key).take(REMOVALS_READ_MAX) {
                 let owner = operation.metadata.listed_under();
                 if owner == subject.owner || is_predecessor(&owner, removal) {
                     found.push((operation, removal));
@@ -229,7 +231,7 @@ impl Catalog {
             return None;
         }
         let id = subject.owner.id();
-        let deletions = self.index.operations_by_entity.of(id).filter(|it| is_deletion(&it.metadata));
+        let deletions = self.operations.by_entity.of(id).filter(|it| is_deletion(&it.metadata));
         // An earlier entity with this ID may have been in another folder.
         deletions.last().map(|it| it.created_at).filter(|at| self.last_deleted_at(id) < Some(*at))
     }
@@ -238,9 +240,9 @@ impl Catalog {
     fn device_deleted_before_format_7(&self, subject: &PutSubject<'_>) -> Option<Timestamp> {
         let (registry, id) = (&subject.registry?.id, subject.owner.id());
         let (mut is_in_registry, mut deleted_at) = (false, None);
-        for operation in self.index.operations_by_entity.of(id) {
-            if let OperationResponse::Device(device) = operation.response.public() {
-                is_in_registry = device.registry_id == *registry;
+        for operation in self.operations.by_entity.of(id) {
+            if let OperationResponse::Device(version) = operation.response.public() {
+                is_in_registry = version.base().registry_id == *registry;
             } else if is_in_registry && matches!(operation.metadata, OperationMetadata::DeleteDevice { .. }) {
                 (is_in_registry, deleted_at) = (false, Some(operation.created_at));
             }

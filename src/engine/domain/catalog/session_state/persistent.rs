@@ -62,7 +62,8 @@ impl Catalog {
             .collect()
     }
 
-    /// When the next tick is needed: to expire a session, command or login, publish a last will, or start a timer.
+    /// When the next tick is needed: to expire a session, command, login or operation, publish a last will, or start a
+    /// timer.
     pub fn next_due(&self) -> Option<Timestamp> {
         let (session, will) = (self.persistent.first_due(&self.running_time), self.wills.first_due());
         session
@@ -70,6 +71,7 @@ impl Catalog {
             .into_iter()
             .chain(will.map(|(at, _)| at))
             .chain(self.next_command_due())
+            .chain(self.next_history_expiry())
             .chain(
                 (self.has_expiry_caps() || !self.endings.is_empty() || !self.index.labels.is_finished())
                     .then(Timestamp::default),
@@ -86,6 +88,7 @@ impl Catalog {
     ) {
         self.advance_expiry_caps();
         self.advance_label_index();
+        self.expire_history(now);
         self.end_next_piece(Some((position, now)), events);
         let mut wills_left =
             if self.has(Gate::PACED_DISCONNECTS) { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };

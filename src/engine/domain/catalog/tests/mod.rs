@@ -12,6 +12,7 @@ pub(crate) mod history;
 mod logins;
 mod mailbox;
 mod mass_disconnects;
+mod operations;
 mod outputs;
 mod paging;
 mod partitions;

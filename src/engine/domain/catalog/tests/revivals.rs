@@ -70,13 +70,13 @@ fn revived(fixture: &Fixture, put: &Put) -> Vec<Revived> {
 fn a_deleted_device_is_found_by_id_or_name_until_its_deletion_expires() {
     let mut fixture = fixture();
     make(&mut fixture, with_id("dx", pump("x", 1)));
-    assert!(fixture.catalog.index.removals.is_empty(), "a fleet without deletions needs no memory");
+    assert!(fixture.catalog.operations.removals.is_empty(), "a fleet without deletions needs no memory");
     // The operation that created the device expires first.
     let retention_steps = fixture.catalog.limits.operation_retention_s * 1_000_000;
     fixture.step += retention_steps + 1;
     let at = fixture.done(delete("dx")).created_at;
     let loaded = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records()).expect("it loads");
-    assert_eq!(loaded.index.removals, fixture.catalog.index.removals);
+    assert_eq!(loaded.operations.removals, fixture.catalog.operations.removals);
     for put in [pump("x", 1), with_id("dx", pump("other", 2))] {
         assert_eq!(loaded.revivals(&put, fixture.now(), &[]).revived, [(Revived::Device, at)]);
     }
@@ -91,7 +91,7 @@ fn a_deleted_device_is_found_by_id_or_name_until_its_deletion_expires() {
     fixture.step += retention_steps + 1;
     make(&mut fixture, pump("z", 3));
     assert_eq!(revived(&fixture, &pump("x", 1)), []);
-    assert!(fixture.catalog.index.removals.is_empty());
+    assert!(fixture.catalog.operations.removals.is_empty());
 }
 
 #[test]
@@ -182,4 +182,56 @@ fn a_revoked_certificate_is_listed_unless_it_is_registered_or_moving() {
     assert_eq!(fixture.catalog.revivals(&pump("y", 1), started_at, &[]), Revivals::default());
     let pruned = Revivals { pruned: vec![certificate(1).fingerprint], ..revoked };
     assert_eq!(fixture.catalog.revivals(&pump("y", 1), fixture.now(), &[]), pruned);
+}
+
+fn expire_history(fixture: &mut Fixture) {
+    fixture.step += fixture.catalog.limits.operation_retention_s * 1_000_000 + 1;
+    fixture.done(Change::EnableRegistry { id: RegistryId::new("r2") });
+    assert_eq!(fixture.catalog.operation_count(), 1);
+}
+
+/// Deletes a registry with a CA, and creates it again in `folder` once the history has expired. Certificate 1 belonged
+/// to a device that was deleted long before, 2 was deleted explicitly, and 3 and 4 were in use until the end.
+fn rebuilt_registry(format: u32, folder: &str) -> Fixture {
+    let mut fixture = fixture();
+    fixture.apply(add_authority("r")).expect("a first CA");
+    fixture.done(add_certificate("d1", 1));
+    fixture.done(delete("d1"));
+    expire_history(&mut fixture);
+    make(&mut fixture, with_id("dx", pump("x", 2)));
+    fixture.done(delete("dx"));
+    for number in 2..=4 {
+        fixture.done(add_certificate("d2", number));
+    }
+    fixture.done(delete_certificate("d2", 2));
+    fixture.done(delete("d2"));
+    fixture.catalog.enter_format(format);
+    fixture.done(Change::DeleteRegistry { id: RegistryId::new("r") });
+    let loaded = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records()).expect("it loads");
+    assert_eq!(loaded, fixture.catalog);
+    expire_history(&mut fixture);
+    let Change::CreateRegistry(same) = create_registry("r", "") else { panic!("another change") };
+    fixture.done(Change::CreateRegistry(CreateRegistry { folder_id: FolderId::new(folder), ..same }));
+    fixture.apply(add_authority("r")).expect("the same CA");
+    fixture
+}
+
+fn revoked(fixture: &Fixture) -> Vec<u8> {
+    (1..=4)
+        .filter(|it| !fixture.catalog.revivals(&pump("x", *it), fixture.now(), &[]).revoked.is_empty())
+        .collect()
+}
+
+/// A registry that was rebuilt from its file after 30 days lost all its certificates.
+#[test]
+fn a_teardown_outlasts_the_history_and_revocations_stay() {
+    assert_eq!(revoked(&rebuilt_registry(8, "f")), [1, 2, 3, 4]);
+    assert_eq!(revoked(&rebuilt_registry(9, "other")), [1, 2, 3, 4]);
+    let mut fixture = rebuilt_registry(9, "f");
+    assert_eq!(revoked(&fixture), [1, 2]);
+
+    make(&mut fixture, with_id("dx", pump("x", 3)));
+    fixture.done(delete("dx"));
+    expire_history(&mut fixture);
+    assert_eq!(revoked(&fixture), [1, 2, 3], "a restored certificate can be revoked");
 }

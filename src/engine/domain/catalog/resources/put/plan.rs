@@ -399,7 +399,7 @@ impl Catalog {
             Some(_) => OperationMetadata::UpdateDevice { id },
             None => OperationMetadata::CreateDevice { id },
         };
-        (metadata, OperationResponse::Device(device))
+        (metadata, OperationResponse::Device(device.into()))
     }
 
     fn replace_broker(

@@ -1,0 +1,43 @@
+//! Estimates what this node's memory holds: the catalog, and everything that only this node has.
+
+use std::sync::atomic::Ordering;
+
+use rookery_engine::actors::environment::Environment;
+use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::memory_parts::{MemoryBreakdown, MemoryPart};
+use rookery_engine::net::transport::open_tls_streams;
+use rookery_engine::store::{Store, cached_log_bytes};
+
+/// A subscription in its session and in the index.
+const SUBSCRIPTION_BYTES: u64 = 400;
+const IDLE_CONNECTION_BYTES: u64 = 2400;
+/// What TLS adds to a connection.
+const TLS_BYTES: u64 = 8000;
+const CACHED_PASSWORD_BYTES: u64 = 50;
+
+/// Reads only counters: a few for each thread, topic space and peer.
+pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> MemoryBreakdown {
+    let mut parts = catalog.memory_breakdown();
+    for space in environment.spaces.all() {
+        parts.add(MemoryPart::Sessions, space.subscriptions() as u64 * SUBSCRIPTION_BYTES);
+    }
+    parts.add(MemoryPart::StoredMessages, environment.catalog.bytes_held_by_snapshot());
+
+    for shard in environment.shards.iter() {
+        parts.add(MemoryPart::Connections, shard.counters.connections_open.get() * IDLE_CONNECTION_BYTES);
+        parts.add(MemoryPart::Connections, shard.counters.outbox_bytes.get());
+    }
+    parts.add(MemoryPart::Connections, open_tls_streams() * TLS_BYTES);
+
+    let storage = &environment.queues.metrics().storage;
+    parts.add(MemoryPart::Queues, storage.unsaved_bytes.load(Ordering::Relaxed));
+    for link in store.links().statistics() {
+        parts.add(MemoryPart::Queues, link.load.backlog_bytes as u64);
+    }
+
+    parts.add(MemoryPart::Caches, storage.cached_bytes.load(Ordering::Relaxed));
+    parts.add(MemoryPart::Caches, cached_log_bytes());
+    let cached_passwords = environment.authenticator.verifier().remembered() as u64;
+    parts.add(MemoryPart::Caches, cached_passwords * CACHED_PASSWORD_BYTES);
+    parts
+}

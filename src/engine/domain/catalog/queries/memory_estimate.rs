@@ -1,0 +1,59 @@
+//! Estimates the catalog's memory from the counters of its tables.
+//!
+//! Each constant includes the index entries of its item. `tests/aging/cases/breakdown.py` compares the estimates with
+//! the heap.
+
+use crate::domain::catalog::state::Catalog;
+use crate::domain::memory_parts::{MemoryBreakdown, MemoryPart};
+
+const SPACE_BYTES: u64 = 2000;
+/// Without the device's own fields.
+const DEVICE_BYTES: u64 = 260;
+/// Without the PEM text.
+const CERTIFICATE_BYTES: u64 = 440;
+const RESTORABLE_CERTIFICATE_BYTES: u64 = 70;
+const PASSWORD_BYTES: u64 = 170;
+const SESSION_BYTES: u64 = 400;
+const PERSISTENT_SESSION_BYTES: u64 = 650;
+/// With a small payload.
+const WILL_BYTES: u64 = 600;
+/// In addition to what the quota counts.
+const STORED_MESSAGE_BYTES: u64 = 130;
+/// In addition to what the quota counts.
+const COMMAND_BYTES: u64 = 100;
+const ROLLOUT_RECORD_BYTES: u64 = 120;
+const IDEMPOTENCY_KEY_BYTES: u64 = 550;
+
+impl Catalog {
+    /// The catalog's share of a node's memory, without subscriptions. Visits registries, but no device or session.
+    pub fn memory_breakdown(&self) -> MemoryBreakdown {
+        use MemoryPart::{
+            Commands, Credentials, Devices, OperationHistory, Queues, Rollouts, Sessions, StoredMessages,
+        };
+        let mut parts = MemoryBreakdown::default();
+        for (part, count, item_bytes) in [
+            (Devices, self.registries.len() + self.brokers.len(), SPACE_BYTES),
+            (Devices, self.devices.len(), DEVICE_BYTES),
+            (Credentials, self.certificate_count(), CERTIFICATE_BYTES),
+            (Credentials, self.restorable.len(), RESTORABLE_CERTIFICATE_BYTES),
+            (Credentials, self.devices.password_count(), PASSWORD_BYTES),
+            (Sessions, self.sessions.count(), SESSION_BYTES),
+            (Sessions, self.persistent.sessions.count(), PERSISTENT_SESSION_BYTES),
+            (Sessions, self.wills.table.len(), WILL_BYTES),
+            (OperationHistory, self.idempotency.len(), IDEMPOTENCY_KEY_BYTES),
+        ] {
+            parts.add(part, count as u64 * item_bytes);
+        }
+        parts.add(Devices, self.devices.device_bytes());
+        parts.add(Credentials, self.index.certificate_text_bytes as u64 + self.provisioning.memory_bytes());
+        let (messages, message_bytes) = self.stored_message_totals();
+        parts.add(StoredMessages, message_bytes + messages * STORED_MESSAGE_BYTES);
+        for commands in [&self.mailboxes.open, &self.mailboxes.done] {
+            parts.add(Commands, commands.bytes + commands.count * COMMAND_BYTES);
+        }
+        parts.add(Rollouts, self.rollout_record_count() * ROLLOUT_RECORD_BYTES);
+        parts.add(OperationHistory, self.operations.memory_bytes());
+        parts.add(Queues, self.spool_bytes());
+        parts
+    }
+}

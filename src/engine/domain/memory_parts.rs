@@ -1,0 +1,109 @@
+//! The breakdown of a node's memory. The figures are estimates from counters, and may differ between nodes, so the
+//! catalog never decides by them.
+
+use std::cmp::Reverse;
+
+/// What a part of the memory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemoryPart {
+    /// Devices, registries and brokers.
+    Devices,
+    /// Certificates, passwords and provisioning records.
+    Credentials,
+    /// The sessions, subscriptions and last wills of the whole cluster.
+    Sessions,
+    /// Retained messages, states and configs.
+    StoredMessages,
+    /// Pending and finished commands.
+    Commands,
+    /// The device records of rollouts.
+    Rollouts,
+    /// API operations and idempotency keys.
+    OperationHistory,
+    /// This node's connections and their send buffers.
+    Connections,
+    /// Messages on their way to the disk or to other nodes.
+    Queues,
+    /// Data that the node can read or compute again.
+    Caches,
+    /// The measured memory that no estimate explains.
+    Other,
+}
+
+impl MemoryPart {
+    /// All parts, in the order of their declaration.
+    pub const ALL: [Self; 11] = [
+        Self::Devices,
+        Self::Credentials,
+        Self::Sessions,
+        Self::StoredMessages,
+        Self::Commands,
+        Self::Rollouts,
+        Self::OperationHistory,
+        Self::Connections,
+        Self::Queues,
+        Self::Caches,
+        Self::Other,
+    ];
+
+    /// The name in the API and in metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Devices => "devices",
+            Self::Credentials => "credentials",
+            Self::Sessions => "sessions",
+            Self::StoredMessages => "stored_messages",
+            Self::Commands => "commands",
+            Self::Rollouts => "rollouts",
+            Self::OperationHistory => "operation_history",
+            Self::Connections => "connections",
+            Self::Queues => "queues",
+            Self::Caches => "caches",
+            Self::Other => "other",
+        }
+    }
+
+    /// The inverse of [`Self::as_str`].
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|part| part.as_str() == name)
+    }
+
+    /// What an operator can do if this part is too large.
+    pub const fn remedy(self) -> &'static str {
+        match self {
+            Self::Devices => "delete unused devices, or shorten their labels",
+            Self::Credentials => "delete unused certificates and passwords",
+            Self::Sessions => "delete unused sessions, or lower session_expiry",
+            Self::StoredMessages => "delete retained messages, states or configs",
+            Self::Commands => "cancel commands, or lower quotas.command_bytes_max",
+            Self::Rollouts => "lower quotas.rollout_records_max",
+            Self::OperationHistory => "lower quotas.operations_max",
+            Self::Connections => "add nodes, or disconnect slow subscribers",
+            Self::Queues => "add nodes, or use faster disks",
+            Self::Caches => "caches are bounded, so add memory",
+            Self::Other => "add memory, or restart the node",
+        }
+    }
+}
+
+/// The estimated bytes of each part.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MemoryBreakdown([u64; MemoryPart::ALL.len()]);
+
+impl MemoryBreakdown {
+    pub fn add(&mut self, part: MemoryPart, bytes: u64) {
+        self.0[part as usize] += bytes;
+    }
+
+    pub fn get(&self, part: MemoryPart) -> u64 {
+        self.0[part as usize]
+    }
+
+    /// All parts, largest first. The rest of `used_bytes` counts as [`MemoryPart::Other`].
+    pub fn ranked(mut self, used_bytes: u64) -> [(MemoryPart, u64); MemoryPart::ALL.len()] {
+        self.add(MemoryPart::Other, used_bytes.saturating_sub(self.0.iter().sum()));
+        let mut parts = MemoryPart::ALL.map(|part| (part, self.get(part)));
+        parts.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        parts
+    }
+}
