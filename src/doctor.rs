@@ -17,6 +17,7 @@ use rookery_cli::error::CliError;
 use rookery_cli::output::table::{Column, NAME, shown};
 use rookery_cli::output::value::Value;
 use rookery_cli::output::{print_object, terminal, write};
+use rookery_egress::system_roots;
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
 use rookery_engine::store::clock_file::SavedClock;
@@ -26,6 +27,7 @@ use rookery_engine::store::{
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Sources};
+use crate::pki::chain::{self, ChainExpiry};
 use crate::pki::{self, ServerIdentity, Validity};
 
 /// With fewer file descriptors, a node that serves a fleet runs out of connections.
@@ -345,18 +347,22 @@ fn validity(file: &Path, identity: &ServerIdentity) -> CheckResult {
     let (name, now, file) = ("certificate", clock::system_time(), file.display());
     let problem = |certificate| Validity::of(certificate)?.problem(now);
     let key = identity.key();
-    let mut problems = key.cert.iter().map(problem);
-    if let Some(problem) = problems.next().flatten() {
+    if let Some(problem) = key.cert.first().and_then(problem) {
         return finding(name, CheckStatus::Problem, format!("{file} {problem}"));
     }
-    if let Some(problem) = problems.flatten().next() {
-        let text =
-            format!("{file}: a CA certificate {problem}; clients that depend on it will reject the server");
+    let mut cas = chain::required_cas(&key.cert, system_roots::current);
+    if let Some((problem, subject)) = cas.find_map(|ca| problem(ca).zip(chain::subject(ca))) {
+        let text = format!(
+            "{file}: a CA certificate {problem} ({subject}); clients that depend on it will reject the server"
+        );
         return finding(name, CheckStatus::Warning, text);
     }
-    let left = identity.not_after().duration_since(now).unwrap_or_default();
+    let expiry = ChainExpiry::of(identity, system_roots::current);
+    let left = expiry.at.duration_since(now).unwrap_or_default();
     let verdict = if left < CERTIFICATE_SOON { CheckStatus::Warning } else { CheckStatus::Good };
-    finding(name, verdict, format!("{file} is valid for {} more days", left.as_secs() / 86_400))
+    let cause =
+        expiry.ca_subject.map(|it| format!(", until the CA certificate {it} expires")).unwrap_or_default();
+    finding(name, verdict, format!("{file} is valid for {} more days{cause}", left.as_secs() / 86_400))
 }
 
 /// Whether the node is in the cluster that it is configured to join.

@@ -79,13 +79,15 @@ export function troubles(status) {
   if (full) found.push({ text: t('trouble.partitions_full', { n: full }), isBad: true });
   if (underReplicated) consequences.push({ text: t('trouble.under_replicated', { n: underReplicated }) });
   if (nodes.length > 1 && spare(status) === 0) consequences.push({ text: t('trouble.no_spare') });
-  for (const { name, certificateExpiresAt: end } of nodes) {
+  for (const { name, certificateExpiresAt, certificateChainExpiresAt, firstExpiringCa: ca } of nodes) {
+    const end = certificateChainExpiresAt ?? certificateExpiresAt;
     if (!end || new Date(end) - Date.now() > CERTIFICATE_SOON_MS) continue;
     const isOver = new Date(end) < Date.now();
-    found.push({
-      text: t(isOver ? 'trouble.certificate_over' : 'trouble.certificate', { node: name, time: day(end) }),
-      isBad: isOver,
-    });
+    const values = { node: name, time: day(end), ca };
+    const text = ca
+      ? t(isOver ? 'trouble.chain_over' : 'trouble.chain', values)
+      : t(isOver ? 'trouble.certificate_over' : 'trouble.certificate', values);
+    found.push({ text, isBad: isOver });
   }
   return found;
 }

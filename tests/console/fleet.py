@@ -368,6 +368,7 @@ def usage_and_quotas():
         browser.open("usage")
         has_row(browser, "Stored messages 0 B 1 GiB")
         has_row(browser, "plant 0 B")
+        has_row(browser, "Rollouts 0 B")
         browser.press("Edit quotas")
         browser.write("Queues", "2")
         browser.write("Outputs", "0")

@@ -153,16 +153,25 @@ impl Summary<'_> {
         let now = clock::now().nanoseconds;
         let soon = Timestamp::from_nanoseconds(now.saturating_add(CERTIFICATE_SOON_NS)).rfc3339();
         let now = Timestamp::from_nanoseconds(now).rfc3339();
-        let ends = |node: &Value| {
-            let field = node.get("certificate_expires_at").or_else(|| node.get("certificateExpiresAt"));
-            let Some(Value::Text(time)) = field else { return None };
+        let expiry = |time: &str| {
             // Times in the same zone and format sort like their strings.
-            let verb = if *time < now { "expired" } else { "expires" };
-            let day = time.get(..10).filter(|_| *time < soon)?;
-            Some(format!("{}: the server's certificate {verb} on {day}", node.text("name")))
+            let verb = if time < now.as_str() { "expired" } else { "expires" };
+            time.get(..10).filter(|_| time < soon.as_str()).map(|day| format!("{verb} on {day}"))
+        };
+        let expiries = |node: &Value| {
+            let text = |snake_case: &str, camel_case: &str| {
+                node.text(if node.get(snake_case).is_some() { snake_case } else { camel_case })
+            };
+            let (name, ca) = (node.text("name"), text("first_expiring_ca", "firstExpiringCa"));
+            let of_ca = expiry(text("certificate_chain_expires_at", "certificateChainExpiresAt"))
+                .filter(|_| !ca.is_empty())
+                .map(|when| format!("{name}: a CA certificate in the server's chain {when}: {ca}"));
+            let of_leaf = expiry(text("certificate_expires_at", "certificateExpiresAt"))
+                .map(|when| format!("{name}: the server's certificate {when}"));
+            of_ca.into_iter().chain(of_leaf)
         };
         let of_nodes = health::wrong_clocks(self.status).chain(health::password_overloads(self.status));
-        nodes(self.status).iter().filter_map(ends).chain(of_nodes).collect()
+        nodes(self.status).iter().flat_map(expiries).chain(of_nodes).collect()
     }
 
     fn serving(&self) -> usize {

@@ -35,6 +35,13 @@ const USER_COLUMNS: &[Column] = &[
     Column::new("SESSIONS", "persistent_sessions").place(3),
 ];
 
+const MEMORY_COLUMNS: &[Column] = &[
+    Column::new("NODE", "node"),
+    Column::new("MEMORY PART", "part"),
+    Column::new("ESTIMATE", "estimate"),
+    Column::new("SHARE", "share"),
+];
+
 fn note_silent_nodes(usage: &pb::Usage) {
     for node in &usage.silent_nodes {
         note(&format!("note: no response from {node}: the queues that it leads are not counted"));
@@ -42,7 +49,7 @@ fn note_silent_nodes(usage: &pb::Usage) {
 }
 
 impl CommandContext {
-    /// Prints the limits, then the usage of each folder, registry and broker.
+    /// Prints the limits, the usage of each folder, registry and broker, and what each node's memory holds.
     pub async fn usage(&mut self, arguments: &UsageArguments) -> Result<(), CliError> {
         let request =
             json!({ "folder_id": arguments.folder.clone().unwrap_or_default(), "limit": arguments.limit });
@@ -66,6 +73,10 @@ impl CommandContext {
         {
             let resources = space.at_fair_share.join(", ");
             write(&format!("{} {} is at its fair share of {resources}\n", space.kind, name(space)))?;
+        }
+        let parts: Vec<Value> = usage.nodes.iter().flat_map(memory_rows).collect();
+        if !parts.is_empty() && arguments.folder.is_none() {
+            write(&format!("\n{}", table::shown(MEMORY_COLUMNS, &parts)))?;
         }
         let omitted: u64 = usage.folders.iter().map(|folder| folder.omitted_spaces).sum();
         if omitted > 0 {
@@ -196,8 +207,8 @@ fn cluster_rows(usage: &pb::Usage) -> Vec<Value> {
     resources.chain(usage.history.iter().flat_map(history_rows)).chain(memory).collect()
 }
 
-/// Finished rollouts and commands are deleted when new ones need their room, so they have no limit of their own.
-fn history_rows(history: &pb::HistoryUsage) -> [Value; 3] {
+/// Operations, finished rollouts and finished commands make room for new ones, so they are shown without a limit.
+fn history_rows(history: &pb::HistoryUsage) -> [Value; 4] {
     let kept = |resource: &str, used: &str| {
         let mut row = Value::Object(Vec::new());
         row.push_text("scope", "cluster");
@@ -210,7 +221,22 @@ fn history_rows(history: &pb::HistoryUsage) -> [Value; 3] {
         limit_row("cluster", "rollout_records", history.rollout_records, max, |it| it.to_string()),
         kept("finished_rollout_records", &history.finished_rollout_records.to_string()),
         kept("finished_command_bytes", &rounded_bytes(history.finished_command_bytes)),
+        kept("operations", &history.operations.to_string()),
     ]
+}
+
+/// The parts of a node's memory that are not empty.
+fn memory_rows(node: &pb::NodeMemory) -> Vec<Value> {
+    let total: u64 = node.parts.iter().map(|part| part.bytes).sum();
+    let row = |part: &pb::MemoryPartUsage| {
+        let mut row = Value::Object(Vec::new());
+        row.push_text("node", &node.name);
+        row.push_text("part", &part.name);
+        row.push_text("estimate", &rounded_bytes(part.bytes));
+        row.push_text("share", &format!("{}%", part.bytes.saturating_mul(100) / total));
+        row
+    };
+    node.parts.iter().filter(|part| part.bytes > 0).map(row).collect()
 }
 
 fn quota_rows(folder: &pb::FolderUsage) -> Vec<Value> {

@@ -16,7 +16,8 @@ import { show } from '../router.js';
 /** @typedef {Record<string, number | undefined>} Amounts */
 /** @typedef {{id: string, name: string, kind: string, used: Amounts, atFairShare: string[]}} Space */
 /** @typedef {{folderId: string, used: Amounts, quotas: Amounts, spaces: Space[], omittedSpaces: number}} Folder */
-/** @typedef {{name: string, usedBytes: number, limitBytes?: number}} NodeMemory */
+/** @typedef {{name: string, bytes: number}} MemoryPart */
+/** @typedef {{name: string, usedBytes: number, limitBytes?: number, parts: MemoryPart[]}} NodeMemory */
 /** @typedef {{used?: Amounts, limits: Amounts, folders: Folder[], nodes: NodeMemory[], silentNodes: string[]}} Usage */
 /** @typedef {{title: string, used: number, limit?: number, format: (value: number) => string}} Gauge */
 
@@ -40,6 +41,20 @@ const RESOURCES = [
   ...(name.endsWith('_bytes') ? { format: bytes, measure: SIZE } : { format: number, measure: COUNT }),
 }));
 
+const MEMORY_PARTS = [
+  'devices',
+  'credentials',
+  'sessions',
+  'stored_messages',
+  'commands',
+  'rollouts',
+  'operation_history',
+  'connections',
+  'queues',
+  'caches',
+  'other',
+];
+
 /** @param {{signal: AbortSignal}} page */
 export async function usage({ signal }) {
   const place = make('div.stack');
@@ -60,6 +75,7 @@ function cards({ used, limits, folders, nodes, silentNodes }) {
   return [
     silentNodes.length > 0 && make('p.warning', t('usage.silent', { names: silentNodes.join(', ') })),
     cluster && make('section.card', make('h2', t('nav.cluster')), cluster),
+    memoryCard(nodes.filter(({ parts }) => parts.length > 0)),
     ...folders.slice(0, FOLDERS_SHOWN).map(folderCard),
     folders.length === 0 && empty(t('usage.none'), ''),
     folders.length > FOLDERS_SHOWN && make('p.hint', t('usage.omitted', { n: folders.length - FOLDERS_SHOWN })),
@@ -91,6 +107,23 @@ function gaugeTable(limitTitle, rows) {
     { title: t('usage.level'), kind: 'wide', cell: meter },
   ];
   return table(limitTitle, columns, rows);
+}
+
+/**
+ * One row for each part of the memory, and one column for each node.
+ * @param {NodeMemory[]} nodes
+ */
+function memoryCard(nodes) {
+  if (nodes.length === 0) return false;
+  const title = t('usage.parts');
+  const names = { title: t('usage.part'), kind: 'main', cell: (/** @type {string} */ part) => t(`usage.part.${part}`) };
+  const sizes = nodes.map((node) => ({
+    title: node.name,
+    kind: 'number',
+    cell: (/** @type {string} */ part) => bytes(node.parts.find(({ name }) => name === part)?.bytes ?? 0),
+  }));
+  const hint = make('p.hint', t('usage.parts_hint'));
+  return make('section.card', make('h2', title), table(title, [names, ...sizes], MEMORY_PARTS), hint);
 }
 
 /** @param {Folder} folder */

@@ -283,6 +283,15 @@ groups:
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Renew the secret or the files; the nodes reload them without a restart."
+      - alert: RookeryCertificateChainExpires
+        expr: >-
+          rookery_tls_chain_expiry_timestamp_seconds - time() < 14 * 86400
+          and rookery_tls_chain_expiry_timestamp_seconds < rookery_tls_certificate_expiry_timestamp_seconds
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "a CA certificate in the chain of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "rookery status names the CA. Replace the chain in the secret or the file; no restart is needed."
       - alert: RookeryDeviceCertificatesExpire
         expr: >-
           max without (instance, pod) (rookery_registry_certificates_expiring) > 0
