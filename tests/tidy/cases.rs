@@ -18,6 +18,7 @@ fn every_python_case_is_run() {
         "tests/damage/",
         "tests/devices/",
         "tests/mistakes/",
+        "tests/aging/",
         "tests/outputs/",
     ] {
         let (rust, python): (Vec<&File>, Vec<&File>) = files
