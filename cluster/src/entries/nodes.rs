@@ -166,7 +166,8 @@ impl Nodes {
                     let node_id = self.next_node_id;
                     self.next_node_id += 1;
                     let node = self.entry(node_id);
-                    node.request_id = admit.request_id.clone();
+                    // The record stays forever, and a slice would keep the whole receive buffer with it.
+                    node.request_id = admit.request_id.to_vec().into();
                     node.name.clone_from(&admit.name);
                 }
                 None

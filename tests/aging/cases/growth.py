@@ -15,10 +15,10 @@ from stage import until
 
 # Longer than every retention period.
 ROUND_S = 31 * DAY_S
-ROUNDS_MAX = 20
+ROUNDS_MAX = 30
 JUDGED_ROUNDS = 6
 # The growth per round that counts as level, summed over the nodes. Each round adds to the last 1,000 cluster events,
-# and a removed node leaves a record for fencing.
+# and a removed node leaves a record for fencing. The TLS session caches between nodes take about 15 rounds to fill.
 LEVEL = {"heap": 30_000, "descriptors": 0.9, "threads": 0.9, "files": 0.9, "snapshot": 400, "series": 0}
 SETTINGS = {"ROOKERY_NODE__CONNECTION_THREADS": "2", "ROOKERY_QUEUES__PARTITIONS": "3"}
 TINY = SETTINGS | {"ROOKERY_TEST_THRESHOLDS": "tiny"}

@@ -9,7 +9,7 @@ use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 
 use super::backend::LogError;
-use super::tail::ENTRY_OVERHEAD_BYTES;
+use super::tail::{ENTRY_OVERHEAD_BYTES, detached};
 use super::{LogStore, READ_BYTES_MAX, read_error, write_error};
 use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_bounds};
 use crate::entries::record;
@@ -94,7 +94,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 let index = entry.log_id.index;
                 state.first.get_or_insert(index);
                 state.last = Some(entry.log_id);
-                tail.push(entry, record.len() + ENTRY_OVERHEAD_BYTES);
+                tail.push(detached(entry, &record), record.len() + ENTRY_OVERHEAD_BYTES);
                 encoded.push((index, record.into()));
             }
         }

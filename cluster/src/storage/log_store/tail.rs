@@ -6,9 +6,11 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use crate::entries::raft::Entry;
+use crate::entries::record::decode_entry;
 
 /// The cache's size limit. Entries that are not on disk yet are kept even above the limit.
 const TAIL_BYTES_MAX: Threshold = Threshold::new(4 * 1024 * 1024, 2048);
@@ -23,6 +25,16 @@ static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
 #[must_use]
 pub fn cached_log_bytes() -> u64 {
     CACHED_BYTES.load(Ordering::Relaxed) as u64
+}
+
+/// Copies a small entry out of the gRPC receive buffer that its commands point into. On a quiet node, each cached entry
+/// would otherwise keep a buffer of 8 KiB. `record` is the encoded entry.
+pub(super) fn detached(entry: Entry, record: &[u8]) -> Entry {
+    const COPIED_BYTES_MAX: usize = 4096;
+    if record.len() > COPIED_BYTES_MAX {
+        return entry;
+    }
+    decode_entry(Bytes::copy_from_slice(record)).unwrap_or(entry)
 }
 
 /// Contiguous newest entries with their sizes.
