@@ -222,4 +222,6 @@ impl Feature {
         Self::since(FORMAT_9, "output settings that are new in release 0.9");
     /// A function that a leader of release 0.8.0 cannot compile, so that the rollout would stall.
     pub const REPLACE_IN_ROLLOUTS: Self = Self::since(FORMAT_9, "rollouts that use the function replace");
+    /// Discarding operations of updates while memory is low.
+    pub const DISCARDED_OPERATIONS: Self = Self::since(FORMAT_9, "discarded operations");
 }
