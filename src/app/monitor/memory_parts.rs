@@ -37,6 +37,7 @@ pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> 
 
     parts.add(MemoryPart::Caches, storage.cached_bytes.load(Ordering::Relaxed));
     parts.add(MemoryPart::Caches, cached_log_bytes());
+    parts.add(MemoryPart::Caches, environment.dispatcher.route_bytes());
     let cached_passwords = environment.authenticator.verifier().remembered() as u64;
     parts.add(MemoryPart::Caches, cached_passwords * CACHED_PASSWORD_BYTES);
     parts
