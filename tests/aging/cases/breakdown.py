@@ -31,8 +31,9 @@ def shown_everywhere(stage):
     assert RawClient.connected(node, "home").try_publish("large", size=200_000, retain=True)
     until(lambda: 200_000 < memory_parts(node)["stored_messages"] < 210_000, lambda: memory_parts(node))
     (memory,) = Api(node).get("usage")["nodes"]
-    same([it["name"] for it in memory["parts"][:2]], ["other", "stored_messages"])
-    same(sum(it["bytes"] for it in memory["parts"]), memory["usedBytes"])
+    sizes = [it["bytes"] for it in memory["parts"]]
+    same(sizes, sorted(sizes, reverse=True))
+    same(sum(sizes), memory["usedBytes"])
     rows = [line.replace("|", " ").split() for line in node.run("usage").splitlines()]
     shown = {row[1] for row in rows if row[:1] == ["n1"]}
     assert shown >= {"devices", "credentials", "sessions", "stored_messages", "operation_history", "connections"}, rows

@@ -15,10 +15,11 @@ from stage import until
 
 # Longer than every retention period.
 ROUND_S = 31 * DAY_S
-ROUNDS_MAX = 30
+# After more rounds, a node renews its certificate with dates that the clients of this test reject.
+ROUNDS_MAX = 20
 JUDGED_ROUNDS = 6
 # The growth per round that counts as level, summed over the nodes. Each round adds to the last 1,000 cluster events,
-# and a removed node leaves a record for fencing. The TLS session caches between nodes take about 15 rounds to fill.
+# and a removed node leaves a record for fencing.
 LEVEL = {"heap": 30_000, "descriptors": 0.9, "threads": 0.9, "files": 0.9, "snapshot": 400, "series": 0}
 SETTINGS = {"ROOKERY_NODE__CONNECTION_THREADS": "2", "ROOKERY_QUEUES__PARTITIONS": "3"}
 TINY = SETTINGS | {"ROOKERY_TEST_THRESHOLDS": "tiny"}
@@ -118,4 +119,7 @@ def departed_nodes(stage):
         guest = AgedNode(cluster.clock, f"edge-{next(stage.numbers)}", arguments=arguments, settings=settings)
         cycles.visit(guest, cluster.nodes)
 
+    # Fill the caches of TLS sessions between nodes, which have a fixed size.
+    for _ in range(12):
+        visit()
     cluster.until_level(visit)
