@@ -1,0 +1,82 @@
+"""Moving from EMQX."""
+
+import importlib
+import json
+import os
+import re
+
+from cases.console_tutorial import TESTS, TUTORIALS
+from cases.existing_credentials import ISSUER, SECRET, token
+from cases.http_authentication import ALLOW, EXTERNAL, KEY, Service
+from clients import BAD_LOGIN, Client
+from mqtt_fleet import AUDIENCE, REGISTRY, MqttFleet
+from nodes import Node
+from stage import HOST, same, until
+
+DENY_ALL = [{"permission": "deny", "action": "all", "topic": "#"}]
+
+
+def ignored_fields_are_named(stage):
+    """A response that denied all topics got everything that the rules allow, and the test printed only `ok`."""
+    service = Service(stage)
+    binding = {"audience": AUDIENCE, "registry": REGISTRY, "admit": "any"}
+    issuer = {"name": "backend", "url": ISSUER, "shared_secret": stage.secret(SECRET), "mqtt": [binding]}
+    fleet = MqttFleet(stage, issuers=[issuer], authenticators=[service.authenticator(cache="0s")])
+
+    def ignored(text):
+        return re.findall(r"(\w+) is ignored", text)
+
+    def test_service():
+        login = ["--username", "meter", "--password-file", stage.secret(EXTERNAL)["file"]]
+        return ignored(fleet.node.run("authenticator", "test", "legacy", *login))
+
+    def test_issuer(**claims):
+        file = stage.secret(token(SECRET, **claims))["file"]
+        return ignored(fleet.node.run("issuer", "test", "backend", "--jwt-file", file))
+
+    service.response = 200, ALLOW | {"is_superuser": False, "acl": None}
+    same(test_service() + test_issuer(), [])
+    fleet.connect(EXTERNAL, "meter")
+    fleet.attempt(BAD_LOGIN, token(SECRET.lower(), acl=DENY_ALL))
+
+    service.response = 200, ALLOW | {"acl": DENY_ALL, "expire_at": 1, "is_superuser": True}
+    expected = ["acl", "expire_at", "is_superuser", "acl"]
+    for _ in range(2):
+        meter = fleet.connect(EXTERNAL, "meter")
+        same([meter.try_publish(f"users/{it}/a") for it in ("meter", "app")], [True, False])
+        assert fleet.connect(token(SECRET, acl=DENY_ALL)).try_publish("users/app/a")
+    same(test_service() + test_issuer(acl={"pub": []}), expected)
+    until(lambda: "issuer backend: acl is ignored" in fleet.node.log.read_text(), "the warning")
+    same(ignored(fleet.node.log.read_text()), expected)
+
+
+def the_manual_page(stage):
+    page = (TESTS.parent / "docs/migration/emqx.md").read_text()
+    node, service, webhook = Node(stage).up(), Service(stage), importlib.import_module("receiver").Receiver(stage)
+    service.response = 200, json.loads(re.search(r"```json\n(.*?)```", page, re.DOTALL)[1])
+    stage.file("password.txt", EXTERNAL)
+    (stage.folder / "rookery").symlink_to(stage.program)
+    variables = node.variables() | {"PATH": f"{stage.folder}:{os.environ['PATH']}", "AUTH_KEY": KEY}
+    urls = {
+        "https://auth.example.com": f"http://{HOST}:{service.server_port}",
+        "https://hooks.example.com": f"http://{HOST}:{webhook.port}",
+    }
+    TUTORIALS["follow_text"](page, TUTORIALS["Terminal"](stage, variables), urls)
+
+    def connect(username, password, **options):
+        return Client(stage, node.ports["mqtt"], username, password=password, **options)
+
+    sensor, hmi = connect("th2-1", "s3cret", client_id="hall"), connect("hmi", "panel").subscribe("#")
+    fan, backend = connect("fan-7", EXTERNAL).subscribe("#"), connect("backend", "b4ckend")
+    same([sensor.try_publish(it) for it in ("dt/hall/up", "dt/other/up", "room/12")], [True, False, False])
+    assert not fan.try_publish("sensor/temperature")
+    for topic in ("plant/secret/key", "plant/line", "room/13", "room/12"):
+        backend.publish(topic.encode(), topic=topic)
+    hmi.until_got(b"plant/line")
+    fan.until_got(b"room/12")
+
+    sensor.publish(b"not JSON", {"celsius": 21}, {"celsius": 31}, topic="sensor/temperature")
+    fan.until_heard("room/12", b'{"celsius":31,"fan":"on"}')
+    same(len(fan.heard()), 2)
+    until(lambda: webhook.requests, "the webhook's request")
+    same(json.loads(webhook.requests[0].body), {"clientid": "hall", "celsius": 31})
