@@ -25,7 +25,10 @@ async fn the_epoch_of_a_removed_node_ends_once_its_work_is_done() {
 
     leader.node.remove(node_id).await.unwrap();
     until("the removed node is fenced", || lease.is_over()).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    // An eviction that did not wait would commit before these commands.
+    for _ in 0..20 {
+        leader.propose().await;
+    }
     assert!(!lease.is_valid());
     assert!(has_epoch(), "work that began under the lease is still running");
 
