@@ -58,8 +58,8 @@ def sessions(node, _other, name):
 def shared_subscriptions(node, other, name):
     members = [RawClient.connected(node, "home", name), RawClient.connected(other, "home", f"{name}p", is_kept=True)]
     for member in members:
-        member.subscribe(f"$share/{name}/work/{name}")
-    members[0].publish(f"work/{name}", ["1", "2"])
+        member.subscribe(f"$share/{name}/jobs/{name}")
+    members[0].publish(f"jobs/{name}", ["1", "2"])
     for member in members:
         member.drop()
 
