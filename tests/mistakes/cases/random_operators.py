@@ -117,13 +117,13 @@ class Operators:
 
     def repair_membership(self, node):
         """Ends evacuations, and removes members without a machine. Returns whether all members store queues."""
-        present = {it.node_id() for it in self.nodes}
         hosts = node.get("partitions").get("nodes", [])
+        present = {it.node_id() for it in self.nodes}
         for host in hosts:
-            if None not in present and int(host["id"]) not in present:
-                self.command(node, "cluster", "remove", host["id"])
+            if None not in present and host["id"] not in present:
+                self.command(node, "cluster", "remove", str(host["id"]))
             elif host["role"] == "evacuated":
-                self.command(node, "node", "evacuate", "--cancel", host["id"])
+                self.command(node, "node", "evacuate", "--cancel", str(host["id"]))
         return hosts and all(it["role"] == "stores" for it in hosts)
 
     def repair(self):
