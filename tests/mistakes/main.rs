@@ -15,6 +15,7 @@ cases!(members {
     failed_leave,
     rejoin_everywhere,
     rejoin_after_a_crash,
+    rejoin_with_a_copied_name,
     rejoin_with_last_replicas,
     replacement_quotas
 });

@@ -16,7 +16,7 @@ use rookery_proto::rookery::cluster::v1::{JoinRequest, JoinResponse, SetAddress}
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use super::rules::{ChangeRefusal, MembershipSituation, Warning, check_rename};
+use super::rules::{ChangeRefusal, MembershipSituation, Warning, check_rejoin_name, check_rename};
 use super::{MembershipContext, fencing};
 use crate::consensus::leader_contact::lost_quorum;
 use crate::entries::command::{
@@ -308,6 +308,9 @@ impl Changer {
                 return Ok(JoinResponse { refused, request_used: true, ..JoinResponse::default() });
             }
             leading.refuse_taken(Some(&request.name), &request.address, admitted)?;
+            if request.is_rejoining {
+                check_rejoin_name(&leading.peers, &request.name, &request.address)?;
+            }
             let leading = self.remove_dead_members_named(leading, &request, admitted).await?;
             let admit = AdmitNode { request_id: request.request_id.clone(), name: request.name.clone() };
             self.system(&leading.raft, SystemChange::Admit(admit)).await?;

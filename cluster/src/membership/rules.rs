@@ -68,6 +68,10 @@ pub(crate) enum ChangeRefusal {
     EnoughVoters,
     #[error("the name {name} belongs to the member with ID {holder}, so this node keeps its name")]
     NameTaken { name: String, holder: u64 },
+    #[error(
+        "the name {name} belongs to another member, and the member at this address is {own}; correct node.name"
+    )]
+    RejoinsAsAnother { name: String, own: String },
 }
 
 /// A warning for the operator about an allowed change.
@@ -94,6 +98,22 @@ pub(crate) fn check_rename(
     match members.iter().find(|(_, member)| member.name == name) {
         Some((&holder, _)) => Err(ChangeRefusal::NameTaken { name: name.to_owned(), holder }),
         None => Ok(()),
+    }
+}
+
+/// A joining node replaces the stopped member of its name. With a copied name, a rejoining node would replace another
+/// member instead of its own, which is the one at its address.
+pub(crate) fn check_rejoin_name(
+    members: &BTreeMap<u64, RaftMember>,
+    name: &str,
+    address: &str,
+) -> Result<(), ChangeRefusal> {
+    let is_taken = members.values().any(|member| member.name == name && member.address != address);
+    match members.values().find(|member| member.address == address) {
+        Some(own) if is_taken && own.name != name => {
+            Err(ChangeRefusal::RejoinsAsAnother { name: name.to_owned(), own: own.name.clone() })
+        }
+        _ => Ok(()),
     }
 }
 

@@ -102,6 +102,22 @@ def rejoin_after_a_crash(stage):
     cluster.check_nothing_lost()
 
 
+def rejoin_with_a_copied_name(stage):
+    """The node replaced the stopped member whose name it had copied, instead of its own old member."""
+    cluster = OperatedCluster(stage, 4)
+    _, _, n3, n4 = cluster.nodes
+    n3.shut_down()
+    n4.configure_name("n3")
+    n4.mark_to_rejoin()
+    n4.restart()
+    n4.until_logged("the member at this address is n4")
+    n3.up()
+    n4.configure_name("n4")
+    n4.restart()
+    cluster.until_settled()
+    cluster.check_nothing_lost()
+
+
 def rejoin_with_last_replicas(stage):
     """A rejoin discarded the last replica of a partition, as long as the catalog had its quorum."""
     cluster = OperatedCluster(stage)
