@@ -17,9 +17,9 @@ def until_newest_format(node):
     def writes_newest_format():
         # The command fails briefly while partition leadership moves back to a restarted node.
         ended = node.attempt("cluster", "status", "--format", "json")
-        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 8
+        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 9
 
-    until(writes_newest_format, "the cluster is healthy and writes format 8")
+    until(writes_newest_format, "the cluster is healthy and writes format 9")
 
 
 def held_format(stage, database):
