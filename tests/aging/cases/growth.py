@@ -71,7 +71,7 @@ class AgingCluster:
 
             until(is_empty, lambda: f"everything expires: {api.get('usage')}")
 
-    def until_level(self, run_round):
+    def until_level(self, run_round, level=LEVEL):
         rounds = []
         while len(rounds) < ROUNDS_MAX:
             run_round()
@@ -83,7 +83,7 @@ class AgingCluster:
             print(f"round {len(rounds)}: {rounds[-1]}", flush=True)
             if len(rounds) > JUDGED_ROUNDS:
                 slopes = {key: slope([it[key] for it in rounds[-JUDGED_ROUNDS:]]) for key in LEVEL}
-                if not (growing := {key: it for key, it in slopes.items() if it > LEVEL[key]}):
+                if not (growing := {key: it for key, it in slopes.items() if it > level[key]}):
                     print(f"level, with this growth per round: {slopes}")
                     return
         raise AssertionError(f"still growing after {ROUNDS_MAX} rounds, per round: {growing}")
@@ -119,7 +119,8 @@ def departed_nodes(stage):
         guest = AgedNode(cluster.clock, f"edge-{next(stage.numbers)}", arguments=arguments, settings=settings)
         cycles.visit(guest, cluster.nodes)
 
-    # Fill the caches of TLS sessions between nodes, which have a fixed size.
+    # The bounded caches of TLS sessions fill quickly at first, and then by about 30 kB per visit. Keeping the buffers
+    # of removed nodes costs 400 kB.
     for _ in range(12):
         visit()
-    cluster.until_level(visit)
+    cluster.until_level(visit, LEVEL | {"heap": 80_000})
