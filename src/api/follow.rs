@@ -349,7 +349,7 @@ mod tests {
         let corrected = move |message: pb::Message| pb::Message { at: stored_at.or(message.at), ..message };
         tokio::spawn(viewer.run(caller, PublisherFilter::default(), corrected));
         // The view's first tick renews the rate limit, so it must precede the messages.
-        tokio::time::advance(SECOND / 10).await;
+        assert!(tokio::time::timeout(SECOND / 10, answers.recv()).await.is_err());
         let (mut packet, payload) = (Vec::new(), vec![7; payload_bytes]);
         let publish = PublishRef { topic: "a", payload: &payload, retain: true, ..PublishRef::default() };
         encode_publish(&mut packet, Version::V5, &publish).unwrap();

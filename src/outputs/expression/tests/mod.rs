@@ -72,8 +72,6 @@ fn strings_and_bytes_are_taken_apart() {
     check_examples(
         4,
         &[
-            ("'Küche a b'.replace(' ', '-').replace('ü', 'ue').replace('x', 'y')", json!("Kueche-a-b")),
-            ("['aaa'.replace('aa', ''), 'xé'.replace('', '.')]", json!(["a", ".x.é."])),
             ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
             ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
             ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
@@ -83,6 +81,17 @@ fn strings_and_bytes_are_taken_apart() {
         ],
     );
     assert_eq!(evaluate("string(json.sim)"), Ok(json!("89490200001234567891")));
+}
+
+#[test]
+fn replace_changes_every_occurrence() {
+    check_examples(
+        9,
+        &[
+            ("'Küche a b'.replace(' ', '-').replace('ü', 'ue').replace('x', 'y')", json!("Kueche-a-b")),
+            ("['aaa'.replace('aa', ''), 'xé'.replace('', '.')]", json!(["a", ".x.é."])),
+        ],
+    );
 }
 
 #[test]
