@@ -26,6 +26,14 @@ DEVICES, REGISTRIES = "/iot-devices/v1/devices", "/iot-devices/v1/registries"
 CONNECT, PUBLISH, SUBSCRIBE, DISCONNECT = 0x10, 0x32, 0x82, 0xE0
 # One suite, TLS_RSA_WITH_AES_128_CBC_SHA, and no extensions.
 TLS_1_0_HELLO = b"\x16\3\1\0\x2d\1\0\0\x29\3\1" + bytes(32) + b"\0\0\2\0\x2f\1\0"
+# The console names its own page in place of a command that it covers.
+PAGES_FOR_COMMANDS = {
+    "with `rookery device enable`": "on the device\u2019s page",
+    "Run `rookery status`": "Use the Cluster page",
+    "`rookery status`": "the Cluster page",
+    "`rookery usage`": "the Usage page",
+}
+
 SHOWN = "return ['.presence', '.sentence', '.advice'].map((part) => document.querySelector(part).innerText)"
 
 # Limits that a device reaches with a few bytes.
@@ -363,9 +371,9 @@ def check(node):
             printed = " ".join(node.why(device).split())
             assert timeless(sentence) in timeless(printed), (sentence, printed)
             # The page showed the backticks around commands instead of formatting the commands as code.
-            # The console names its own page in place of a command that it covers.
-            expected = printed.replace("with `rookery device enable`", "on the device\u2019s page").replace("`", "")
-            assert advice in expected, (advice, printed)
+            for command, page in PAGES_FOR_COMMANDS.items():
+                printed = printed.replace(command, page)
+            assert advice in printed.replace("`", ""), (advice, printed)
         # A disabled registry refuses the live view, too.
         [refused] = [f"messages:follow?spaceId={it.registry}&" for it in devices if it.name == "disabled"]
         assert not (found := [it for it in browser.complaints() if refused not in it]), found
