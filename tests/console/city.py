@@ -66,8 +66,8 @@ class City:
         self.backend.subscribe("$devices/+/events/#")
         self.backend.subscribe("$share/workers/$devices/+/events/#")
         self.hub = RawClient.connected(self.node, self.ids["hub"], "modem-77")
-        # The second message becomes a dead letter.
-        self.hub.publish("$me/device/events/poll", ['{"sensor": "lamp", "lux": 40}', '{"sensor": 7}'])
+        # The second message is ignored, and the third becomes a dead letter.
+        self.hub.publish("$me/device/events/poll", ['{"sensor": "lamp"}', '{"sensor": "stranger"}', '{"sensor": 7}'])
         output = "/rookery/v1/spaces/city/outputs/sensors"
         until(lambda: self.call("GET", output)["status"]["dead"] == 1, "a dead letter")
         until(lambda: self.get("devices", search="lamp")["devices"][0]["viaGateway"], "the lamp's report")

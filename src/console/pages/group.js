@@ -4,6 +4,7 @@ import { get, staleSince } from '../api.js';
 import { folderOf, mayEndSessions, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, duration, number, when } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders } from '../kinds.js';
 import { idText } from '../parts/copy.js';
@@ -12,6 +13,7 @@ import { live } from '../parts/poll.js';
 import { deleteButton, totalRows } from '../parts/queues.js';
 import { endButton } from '../parts/session_rows.js';
 import { empty, facts, table } from '../parts/table.js';
+import { link } from '../router.js';
 
 /** @typedef {import('../parts/groups.js').Group} Group */
 /** @typedef {import('../parts/queues.js').Refresh} Refresh */
@@ -43,7 +45,7 @@ export async function groupPage({ id, signal }) {
   /** @param {{details?: Details, isStale?: boolean}} answer */
   const draw = ({ details, isStale }) => {
     if (!details) {
-      fill(place, empty(t('group.ended'), ''));
+      fill(place, empty(t('group.ended'), '', make('a', { href: link('groups') }, t('nav.groups'))));
       return;
     }
     /** @type {Refresh} */
@@ -104,7 +106,7 @@ function waiting(group, refresh) {
  */
 function stateOf({ session, queues, slow }) {
   if (!session.connectedAt) return 'offline';
-  if (!queues) return 'unknown';
+  if (!queues || isOutdated) return 'unknown';
   return slow ? 'slow' : 'ok';
 }
 

@@ -4,11 +4,13 @@ import { change, get, staleSince } from '../api.js';
 import { folderOf, mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, exact, number, when } from '../format.js';
+import { freshness, isOutdated } from '../freshness.js';
 import { pieces, t } from '../i18n.js';
-import { loadSpaceFolders, pageOfAny } from '../kinds.js';
+import { loadSpaceFolders, pageOf, pageOfAny } from '../kinds.js';
 import { idText } from '../parts/copy.js';
 import { deadLetters } from '../parts/dead_letters.js';
 import { ask } from '../parts/dialog.js';
+import { nameText } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { outputKeys } from '../parts/output_keys.js';
 import { previewOutput, testOutput } from '../parts/output_trials.js';
@@ -16,7 +18,7 @@ import { complaintText, oldestOf, outputPath, spaceOf, stateOf, unanswered } fro
 import { keepingFocus, poll } from '../parts/poll.js';
 import { dropRows } from '../parts/queues.js';
 import { empty, facts } from '../parts/table.js';
-import { go } from '../router.js';
+import { go, link } from '../router.js';
 
 /** @typedef {import('../parts/outputs.js').Output} Output */
 /** @typedef {import('../parts/outputs.js').Status} Status */
@@ -42,7 +44,7 @@ export async function outputPage({ id, name, signal }) {
       draw();
     } catch (error) {
       if (error.status !== 404) throw error;
-      fill(body, empty(t('output.gone'), ''));
+      fill(body, empty(t('output.gone'), '', make('a', { href: link('outputs') }, t('nav.outputs'))));
       buttons?.node.remove();
     }
   };
@@ -59,10 +61,10 @@ export async function outputPage({ id, name, signal }) {
       now.complaints.map(complaintText).map((complaint) => make('p.warning', t('output.own_complaint', { complaint }))),
       unanswered([now]),
     ]);
-    showStatus(now, () => statusCard(now));
+    showStatus([now, isOutdated], () => statusCard(now));
     showKeys(rest, () => [outputKeys(output), about(output)]);
     ignored.hidden = !now.ignoredNames?.length;
-    showIgnored(now.ignoredNames, () => ignoredCard(now));
+    showIgnored(now.ignoredNames, () => ignoredCard(now, id));
     buttons?.update(now);
     dead?.update(now.dead);
     // At first, and if the output was deleted and is there again.
@@ -72,6 +74,7 @@ export async function outputPage({ id, name, signal }) {
   };
   draw();
   poll(EVERY_S, signal, refresh);
+  freshness.addEventListener('outdated', () => body.contains(status) && draw(), { signal });
   return make('section', head, body);
 }
 
@@ -117,10 +120,15 @@ function statusCard(status) {
   );
 }
 
-/** @param {Status} status */
-function ignoredCard({ ignoredNames = [] }) {
+/**
+ * @param {Status} status
+ * @param {string} registryId
+ */
+function ignoredCard({ ignoredNames = [] }, registryId) {
   const rows = ignoredNames.map(({ name, reason, publisherId, time }) => {
-    const source = make('span.soft', ' · ', when(time), publisherId && ` · ${t('publisher')}: ${publisherId}`);
+    const href = pageOf(publisherId === registryId ? 'registry' : 'device', publisherId);
+    const publisher = publisherId && [` · ${t('publisher')}: `, make('a.link', { href }, nameText(publisherId))];
+    const source = make('span.soft', ' · ', when(time), publisher);
     return make('li', make('div', make('code', name || '–'), source, make('p.soft', reason)));
   });
   const hint = make('p.hint', t('output.ignored_names_hint'));

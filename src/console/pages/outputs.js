@@ -43,13 +43,13 @@ export async function outputs({ query, signal }) {
  */
 function rows(found, isOneSpace) {
   const troubles = outputTroubles(found).map(({ text, href }) =>
-    make('li', make('div', make('span.dot.warn'), make('a', { href }, text))),
+    make('li', make('div', make('span.dot.warn'), make('a.link', { href }, text))),
   );
   return [
     found.isStale && make('p.warning', t('outputs.stale')),
+    troubles.length > 0 && make('section.card', make('h2', t('overview.attention')), make('ul.rows', troubles)),
     found.outputs.length > 0 ? outputTable(found.outputs) : nothing(isOneSpace),
     unanswered(found.outputs.map(({ status }) => status)),
-    troubles.length > 0 && make('section.card', make('h2', t('overview.attention')), make('ul.rows', troubles)),
   ];
 }
 

@@ -3,6 +3,7 @@
 import { get, staleSince } from '../api.js';
 import { make } from '../dom.js';
 import { duration } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { knows, t } from '../i18n.js';
 import { link } from '../router.js';
 import { pause, poll } from './poll.js';
@@ -86,6 +87,7 @@ export const spaceOf = ({ spaceId, spaceName }) => spaceName || spaceId;
  * @param {Status} status
  */
 export function stateOf({ state, complaints }) {
+  if (isOutdated) return make('span', make('span.dot.off'), t('unknown'));
   const colour = state === 'ok' && complaints.length > 0 ? 'warn' : (COLOURS[state] ?? 'off');
   const key = `output.state.${state}`;
   return make('span', make(`span.dot.${colour}`), knows(key) ? t(key) : state);
@@ -146,12 +148,15 @@ export async function watchOutputTroubles(signal) {
     try {
       found = outputTroubles(await get(OUTPUTS_PATH, {}, signal));
     } catch (error) {
-      // Of a node that does not answer or serve, the page says so already.
-      if (signal.aborted || staleSince || error.status === 0) return;
+      // The page already says if the node does not serve.
+      if (signal.aborted || staleSince) return;
+      // The banner reports a lost connection, if the loss lasts.
+      if (error.status === 0) throw error;
       found = [{ text: t('outputs.unknown', { error: error.message }), href: link('outputs') }];
     }
   };
-  const first = read();
+  // The poll repeats a failed first request, and reports its failure.
+  const first = read().catch(() => {});
   first.then(() => poll(TROUBLES_EVERY_S, signal, read));
   await Promise.race([first, pause(FIRST_WAIT_S, signal)]);
   return () => found;
