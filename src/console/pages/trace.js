@@ -7,7 +7,7 @@ import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { findEntity } from '../parts/entity_lookup.js';
 import { choice, field, form, mistake } from '../parts/form.js';
-import { namedTopic } from '../parts/names.js';
+import { deviceName, namedTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { preview } from '../parts/payload.js';
 import { table } from '../parts/table.js';
@@ -47,6 +47,17 @@ const outcomeLabels = ({ kind, reason, sessions, outputs, stored }) => [
   reason && make('p.soft', reason),
 ];
 
+/**
+ * Events do not say what kind of entity a client is. A named device links to its page, and the rest to a search.
+ * @param {string} id
+ * @param {string} name
+ */
+function entityLink(id, name) {
+  const node = make('a', { href: link('search', { q: id }) }, name || id);
+  deviceName(id).then((found) => found && node.setAttribute('href', pageOf('device', id)));
+  return node;
+}
+
 /** @type {{title: string, kind: string, cell: (event: TraceEvent) => unknown}[]} */
 const COLUMNS = [
   {
@@ -66,7 +77,7 @@ const COLUMNS = [
     title: t('sessions.client'),
     kind: 'plain',
     cell: ({ entityName, entityId, clientId, ipAddress, node }) => [
-      entityId && make('a', { href: link('search', { q: entityId }) }, entityName || entityId),
+      entityId && entityLink(entityId, entityName),
       make('p.soft', [clientId, ipAddress, node].filter(Boolean).join(' · ')),
     ],
   },
