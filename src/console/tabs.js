@@ -7,8 +7,6 @@ import { keptToken, useToken } from './api.js';
 import { caller } from './caller.js';
 import { revokeLogin } from './sso.js';
 
-// Set when a tab first loads, so that a tab whose token has ended never requests another.
-const STARTED = 'rookery.started';
 // Leaves time to choose from the context menu.
 const OFFER_MS = 30000;
 // The sign-in form appears after this long. A slower reply reloads the tab.
@@ -49,8 +47,9 @@ function forgetToken() {
 
 /** In a new tab, takes the token of the tab whose link has opened it, if there is one. */
 export async function inheritToken() {
-  const isNew = !sessionStorage.getItem(STARTED);
-  sessionStorage.setItem(STARTED, 'true');
+  // A tab that is reloaded, or has a history, may have had a token that has ended. It must not take another.
+  const [load] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType('navigation'));
+  const isNew = load?.type === 'navigate' && history.length === 1;
   if (!isNew || keptToken()) return;
   const replies = new BroadcastChannel(`rookery.tab.${crypto.getRandomValues(new Uint32Array(4)).join('.')}`);
   setTimeout(() => replies.close(), OFFER_MS);

@@ -182,13 +182,11 @@ def tabs(browser, token):
     """A Ctrl-click opened the sign-in form."""
     driver = browser.driver
 
-    def open_in_tab(name):
+    def switch_to_new_tab(open_tab):
         known = set(driver.window_handles)
-        ActionChains(driver).key_down(Keys.CONTROL).click(browser.named("a", name)).key_up(Keys.CONTROL).perform()
+        open_tab()
         [handle] = browser.wait(lambda: set(driver.window_handles) - known, "new tab")
         driver.switch_to.window(handle)
-        browser.heading(name)
-        return handle
 
     admin = driver.current_window_handle
     # A tab that no link has opened inherits nothing.
@@ -197,7 +195,9 @@ def tabs(browser, token):
     browser.sign_in(token)
     same(search(browser, "hub"), ["hub-2"])
     same(search(browser, "127.0.0.1"), [])
-    open_in_tab("Devices")
+    link = browser.named("a", "Devices")
+    switch_to_new_tab(ActionChains(driver).key_down(Keys.CONTROL).click(link).key_up(Keys.CONTROL).perform)
+    browser.heading("Devices")
     assert "farmer" in text_of(browser, ".who")
     assert token not in browser.script("return JSON.stringify(localStorage) + document.cookie + location.href")
     browser.press("Sign out")
@@ -213,8 +213,9 @@ def tabs(browser, token):
     driver.refresh()
     browser.heading("Sign in to Rookery")
     same(browser.script("return sessionStorage.getItem('rookery.token')"), None)
-    driver.switch_to.new_window("tab")
-    browser.open("usage")
+    # The offer was valid: a new tab, as the context menu opens it, takes the token.
+    switch_to_new_tab(lambda: browser.script("open(location.href, '_blank', 'noopener')"))
+    browser.heading("Usage")
 
 
 def stays_current(stage):
