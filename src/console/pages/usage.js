@@ -17,7 +17,7 @@ import { show } from '../router.js';
 /** @typedef {{id: string, name: string, kind: string, used: Amounts, atFairShare: string[]}} Space */
 /** @typedef {{folderId: string, used: Amounts, quotas: Amounts, spaces: Space[], omittedSpaces: number}} Folder */
 /** @typedef {{name: string, bytes: number}} MemoryPart */
-/** @typedef {{name: string, usedBytes: number, limitBytes?: number, parts: MemoryPart[]}} NodeMemory */
+/** @typedef {{name: string, usedBytes: number, limitBytes?: number, parts?: MemoryPart[]}} NodeMemory */
 /** @typedef {{used?: Amounts, limits: Amounts, folders: Folder[], nodes: NodeMemory[], silentNodes: string[]}} Usage */
 /** @typedef {{title: string, used: number, limit?: number, format: (value: number) => string}} Gauge */
 
@@ -75,7 +75,7 @@ function cards({ used, limits, folders, nodes, silentNodes }) {
   return [
     silentNodes.length > 0 && make('p.warning', t('usage.silent', { names: silentNodes.join(', ') })),
     cluster && make('section.card', make('h2', t('nav.cluster')), cluster),
-    memoryCard(nodes.filter(({ parts }) => parts.length > 0)),
+    memoryCard(nodes.filter(({ parts }) => parts?.length > 0)),
     ...folders.slice(0, FOLDERS_SHOWN).map(folderCard),
     folders.length === 0 && empty(t('usage.none'), ''),
     folders.length > FOLDERS_SHOWN && make('p.hint', t('usage.omitted', { n: folders.length - FOLDERS_SHOWN })),
