@@ -57,5 +57,10 @@ async fn evict(node_id: u64, channel: Channel, raft: Raft, applied: Arc<Applied>
 pub(super) async fn stop_serving(applied: &Applied) -> FenceResponse {
     applied.report_removed();
     applied.lease.until_work_is_done().await;
-    FenceResponse { epoch: applied.own_epoch().unwrap_or(0) }
+    // `own_epoch` hides the epoch once this node has applied its removal.
+    let nodes = applied.nodes();
+    let own = applied
+        .origin()
+        .and_then(|it| nodes.get(it.node_id).filter(|node| node.incarnation == it.incarnation));
+    FenceResponse { epoch: own.map_or(0, |node| node.epoch) }
 }
