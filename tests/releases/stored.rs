@@ -22,7 +22,7 @@ use rookery_harness::{
     janitor,
     node::Node,
     packet::Connect,
-    runtime::run,
+    runtime::{eventually, run},
     script,
     tls::TlsOptions,
 };
@@ -243,8 +243,12 @@ impl Content {
         for space in &spaces {
             assert_eq!(api.settings(space).await.session_expiry_s, Some(0), "{space:?}");
         }
-        let new = api.create_broker().await.expect("a broker is created");
-        assert_eq!(api.settings(&new).await.session_expiry_s, Some(7 * 24 * 3600));
+        // The node switches to the newest format about a second after its start.
+        eventually("a new broker keeps sessions for a week", async || {
+            let new = api.create_broker().await.expect("a broker is created");
+            (api.settings(&new).await.session_expiry_s == Some(7 * 24 * 3600)).then_some(())
+        })
+        .await;
 
         let sleeper = |(id, password): &(String, String)| {
             Connect::new("sleeper").login(id, password).clean_session(false)
