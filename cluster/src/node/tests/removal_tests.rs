@@ -1,7 +1,6 @@
 //! Tests when the epoch of a removed node ends.
 
 use super::membership_tests::{Peer, listener, settings, start_release, until};
-use super::*;
 use crate::interface::formats::Formats;
 use crate::interface::options::{LEASE_RANGE, PeerOptions};
 
