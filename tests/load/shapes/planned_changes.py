@@ -46,6 +46,11 @@ def longest_waits(run: Run, is_done: Callable[[], bool]) -> dict[str, float]:
     return waits
 
 
+def shut_down(node: Node) -> None:
+    node.ending = signal.SIGTERM
+    node.stop()
+
+
 def changes(stage: Stage, voters: list[Node]) -> Iterator[str]:
     """Makes one change per step, and yields its name. The first voter is never touched."""
     first, second, third = voters
@@ -54,12 +59,12 @@ def changes(stage: Stage, voters: list[Node]) -> Iterator[str]:
 
     def leave(node: Node) -> None:
         node.run("node", "leave", "--yes", "--data-dir", node.data)
-        node.stop()
+        shut_down(node)
 
     first.run("cluster", "transfer-leader", second.name)
     yield "transfer the leadership"
     for role, node in (("a follower", third), ("the leader", second)):
-        node.stop()
+        shut_down(node)
         node.up().run("cluster", "wait")
         yield f"restart {role}"
     edge = Node(stage, "edge", arguments=joining, settings={"ROOKERY_CLUSTER__VOTE": "false"}).up()
@@ -76,8 +81,8 @@ def changes(stage: Stage, voters: list[Node]) -> Iterator[str]:
 def measure(stage: Stage) -> None:
     variant = Variant(cluster=True)
     broker = Rookery(stage, variant, long_lease=False)
-    del broker.ports[1:]
     steps = changes(stage, broker.servers)
+    broker.servers, broker.ports = broker.servers[:1], broker.ports[:1]
 
     def step() -> str | None:
         name = next(steps, None)
