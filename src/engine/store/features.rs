@@ -202,10 +202,6 @@ impl Feature {
     pub const OMITTED_CLAIMS: Self = Self::since(FORMAT_8, "issuers without url or audience");
     /// Remembering the filters that a bridge has to unsubscribe from.
     pub const REMOVED_BRIDGE_FILTERS: Self = Self::since(FORMAT_8, "removed filters of bridges");
-    /// Forgetting those filters once the bridge has unsubscribed or given up.
-    pub const FINISHED_BRIDGE_FILTERS: Self = Self::since(FORMAT_9, "finished filters of bridges");
-    /// Changing some of the cluster's quotas without writing the others.
-    pub const PARTIAL_LIMITS: Self = Self::since(FORMAT_9, "changes of single quotas");
     /// Labels that a fleet file leaves as they are.
     pub const KEPT_LABELS: Self = Self::since(FORMAT_8, "fleet files applied with --keep-labels");
     /// Operations that tell a pruned device from one that was deleted explicitly.
@@ -224,4 +220,8 @@ impl Feature {
     pub const REPLACE_IN_ROLLOUTS: Self = Self::since(FORMAT_9, "rollouts that use the function replace");
     /// Discarding operations of updates while memory is low.
     pub const DISCARDED_OPERATIONS: Self = Self::since(FORMAT_9, "discarded operations");
+    /// Forgetting a bridge's removed filters once the bridge has unsubscribed or given up.
+    pub const FINISHED_BRIDGE_FILTERS: Self = Self::since(FORMAT_9, "finished filters of bridges");
+    /// Changing some of the cluster's quotas without writing the others.
+    pub const PARTIAL_LIMITS: Self = Self::since(FORMAT_9, "changes of single quotas");
 }

@@ -54,7 +54,7 @@ impl Catalog {
             Command::ReplaceStored(message, version) => {
                 return self.replace_stored(position, message, version, events);
             }
-            Command::DiscardOperations(ids) => self.discard_operations(&ids),
+            Command::DiscardOperations(ids) => self.operations.discard_plain_updates(&ids),
             Command::TokenUsed { id, at } => self.note_token_use(&id, at),
             Command::SetPermanent(message) => self.set_permanent(position, message, events)?,
             Command::LastSeen(batch) => self.last_seen(batch, events),

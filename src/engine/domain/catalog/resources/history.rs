@@ -6,7 +6,6 @@ use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::operation::{IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse};
-use super::operation_table::memory_bytes_of;
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::OperationId;
@@ -98,18 +97,9 @@ impl Catalog {
 
     /// The oldest plain updates that no client needs for a retry, up to about `bytes` of memory. This may read the
     /// whole history, so call it on a view.
-    pub fn discardable_operations(&self, mut bytes: u64, now: Timestamp) -> Vec<OperationId> {
-        let old_enough =
-            self.operations.by_time.iter().take_while(|it| is_expired(it.created_at, DISCARD_AGE_MIN_S, now));
-        let mut selected = Vec::new();
-        for operation in old_enough.filter(|it| it.is_plain_update() && !self.has_live_key(it, now)) {
-            if bytes == 0 {
-                break;
-            }
-            bytes = bytes.saturating_sub(memory_bytes_of(operation));
-            selected.push(operation.id.clone());
-        }
-        selected
+    pub fn discardable_operations(&self, bytes: u64, now: Timestamp) -> Vec<OperationId> {
+        let is_old_enough = |it: &Operation| is_expired(it.created_at, DISCARD_AGE_MIN_S, now);
+        self.operations.oldest_plain_updates(bytes, is_old_enough, |it| self.has_live_key(it, now))
     }
 
     /// A key has the time of its operation, so the index by time finds the key.
@@ -122,14 +112,6 @@ impl Catalog {
             self.index.idempotency_by_time.range(first..).take_while(|(at, ..)| *at == operation.created_at);
         keys.filter_map(|(_, subject, key)| self.idempotency.get(&(subject.clone(), key.clone())))
             .any(|record| record.operation_id == operation.id)
-    }
-
-    pub(in crate::domain::catalog) fn discard_operations(&mut self, ids: &[OperationId]) {
-        for id in ids {
-            if let Some(operation) = self.operation(id).filter(|it| it.is_plain_update()).cloned() {
-                self.operations.remove(&operation);
-            }
-        }
     }
 
     /// When a tick should remove expired operations.

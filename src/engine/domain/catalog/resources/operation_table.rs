@@ -8,6 +8,7 @@ use super::removal_index::RemovalIndex;
 use crate::domain::catalog::entity::{Device, SpaceAttributes};
 use crate::domain::catalog::queries::orders::{OperationsByAge, OperationsByEntity, OperationsById};
 use crate::domain::catalog::queries::record_index::{RecordIndex, id_key};
+use crate::domain::id::OperationId;
 
 /// An operation with its three index entries.
 const OPERATION_BYTES: u64 = 215;
@@ -86,6 +87,34 @@ impl OperationTable {
         }
     }
 
+    /// The oldest plain updates that are not needed, up to about `bytes` of memory.
+    pub(super) fn oldest_plain_updates(
+        &self,
+        mut bytes: u64,
+        is_old_enough: impl Fn(&Operation) -> bool,
+        is_needed: impl Fn(&Operation) -> bool,
+    ) -> Vec<OperationId> {
+        let old_enough = self.by_time.iter().take_while(|it| is_old_enough(it));
+        let mut selected = Vec::new();
+        for operation in old_enough.filter(|it| it.is_plain_update() && !is_needed(it)) {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(memory_bytes_of(operation));
+            selected.push(operation.id.clone());
+        }
+        selected
+    }
+
+    /// Removes the named operations, unless they are unknown or not plain updates.
+    pub(in crate::domain::catalog) fn discard_plain_updates(&mut self, ids: &[OperationId]) {
+        for id in ids {
+            if let Some(operation) = self.get(id.as_str()).filter(|it| it.is_plain_update()).cloned() {
+                self.remove(&operation);
+            }
+        }
+    }
+
     /// Adds an operation to the sizes. Loading a snapshot calls this, because it fills each index separately.
     pub(in crate::domain::catalog) fn count(&mut self, operation: &Operation) {
         let bytes = memory_bytes_of(operation);
@@ -123,7 +152,7 @@ impl fmt::Debug for OperationTable {
 }
 
 /// A new device or certificate is not counted, because the operation shares it with the table of devices.
-pub(super) fn memory_bytes_of(operation: &Operation) -> u64 {
+fn memory_bytes_of(operation: &Operation) -> u64 {
     let of_space =
         |it: &SpaceAttributes| (SPACE_BYTES + it.description.len() + it.labels.packed_bytes()) as u64;
     let of_response = match (&operation.metadata, operation.response.public()) {
