@@ -37,8 +37,16 @@ pub fn text_of(message: &DynamicMessage, field: &str) -> String {
     text.as_deref().and_then(prost_reflect::Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn id_of(message: &DynamicMessage) -> String {
-    text_of(message, "id")
+/// Creates a registry or device whose ID is its name, so that its topics are readable. Returns the ID.
+async fn create(
+    client: &mut Client,
+    service: &str,
+    name: &str,
+    mut request: Json,
+) -> Result<String, DemoError> {
+    client.set_resource_id(name)?;
+    request["name"] = name.into();
+    Ok(text_of(&client.change(service, "Create", request, false).await?, "id"))
 }
 
 /// Generates a self-signed certificate. Returns the certificate path, the key path and the certificate's PEM.
@@ -58,18 +66,15 @@ impl DemoFleet {
         let (registry_password, valve_password) = (generate::password(), generate::password());
         let (thermometer_certificate, thermometer_key, pem) = self_signed(&site.data_dir, "thermometer")?;
 
-        let request = json!({"folder_id": FOLDER, "name": "greenhouse", "password": &*registry_password});
-        let registry = id_of(&client.change(REGISTRIES, "Create", request, false).await?);
-        let request = json!({
-            "registry_id": registry, "name": "thermometer",
-            "certificates": [{"certificate_data": pem}],
-        });
-        let thermometer = id_of(&client.change(DEVICES, "Create", request, false).await?);
-        let request = json!({"registry_id": registry, "name": "valve", "password": &*valve_password});
-        let valve = id_of(&client.change(DEVICES, "Create", request, false).await?);
+        let request = json!({"folder_id": FOLDER, "password": &*registry_password});
+        let registry = create(&mut client, REGISTRIES, "greenhouse", request).await?;
+        let request = json!({"registry_id": registry, "certificates": [{"certificate_data": pem}]});
+        let thermometer = create(&mut client, DEVICES, "thermometer", request).await?;
+        let request = json!({"registry_id": registry, "password": &*valve_password});
+        let valve = create(&mut client, DEVICES, "valve", request).await?;
         let sprinkler_password = generate::password().to_string();
-        let request = json!({"registry_id": registry, "name": "sprinkler", "password": sprinkler_password});
-        let sprinkler = id_of(&client.change(DEVICES, "Create", request, false).await?);
+        let request = json!({"registry_id": registry, "password": sprinkler_password});
+        let sprinkler = create(&mut client, DEVICES, "sprinkler", request).await?;
         Ok(Self {
             registry,
             registry_password: registry_password.to_string(),
@@ -92,16 +97,20 @@ impl DemoFleet {
     ) -> Result<(String, String), DemoError> {
         let password = generate::password().to_string();
         client.sends_generated_passwords = true;
-        let device =
-            json!({"registry_id": self.registry, "name": name, "labels": labels, "password": password});
-        Ok((id_of(&client.change(DEVICES, "Create", device, false).await?), password))
+        let request = json!({"registry_id": self.registry, "labels": labels, "password": password});
+        Ok((create(client, DEVICES, name, request).await?, password))
     }
 
     /// Prints the registry and its devices.
     pub fn introduce(&self) -> Result<(), DemoError> {
-        say(&format!("  registry greenhouse  {}  (authenticates with a password)", self.registry))?;
-        say(&format!("  device thermometer   {}  (authenticates with a certificate)", self.thermometer))?;
-        say(&format!("  device valve         {}  (authenticates with a password)", self.valve))?;
-        say(&format!("  device sprinkler     {}  (sleeps most of the time)", self.sprinkler))
+        for (kind, id, remark) in [
+            ("registry", &self.registry, "the backend, which authenticates with a password"),
+            ("device", &self.thermometer, "authenticates with a certificate"),
+            ("device", &self.valve, "authenticates with a password"),
+            ("device", &self.sprinkler, "sleeps most of the time"),
+        ] {
+            say(&format!("  {kind:<8}  {id:<11}  {remark}"))?;
+        }
+        Ok(())
     }
 }

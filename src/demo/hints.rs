@@ -59,9 +59,9 @@ pub fn console(site: &DemoSite) -> Result<(String, String), DemoError> {
     Ok((address, token.trim().to_owned()))
 }
 
-/// The hints for a cluster, which must fit on one screen with the failover's result. `victim_pid` belongs to another
-/// node than the first, which serves these commands and the console.
-pub fn for_cluster(site: &DemoSite, victim_pid: u32) -> Result<String, DemoError> {
+/// The hints for a cluster, which must fit on one screen with the failover's result. `victim` describes the node that
+/// the user is invited to kill.
+pub fn for_cluster(site: &DemoSite, victim: &str, victim_pid: u32) -> Result<String, DemoError> {
     let Terminal { rookery, files, preparation } =
         Terminal::new(&site.data_dir, &["pki/ca.pem", "admin.token"]);
     let (data_dir, files, api) = (shell_word(&site.data_dir), shell_word(&files), site.nodes[0].api);
@@ -70,7 +70,9 @@ pub fn for_cluster(site: &DemoSite, victim_pid: u32) -> Result<String, DemoError
         String::new()
     } else {
         let delay_s = RESTART_DELAY.as_secs();
-        format!("Kill a node; its clients move, and it returns after {delay_s} s:\n  kill -9 {victim_pid}\n")
+        format!(
+            "Kill {victim}; its clients move, and it returns after {delay_s} s:\n  kill -9 {victim_pid}\n"
+        )
     };
     let (console, token) = console(site)?;
     Ok(format!(

@@ -14,10 +14,14 @@ use super::{DemoError, hints, say, silence};
 use crate::app::{self, RunningNode, Signals};
 use crate::config::{Config, Flags, Problems, Sources, load};
 
+const INTRODUCTION: &str = "This demo runs a broker and a simulated greenhouse. Devices send telemetry,\n\
+    receive commands and configs, and get a firmware update that stops when it fails.";
+
 /// Runs the demo with its data in `directory`.
 pub async fn run(arguments: &DemoArguments, directory: &Path, mut signals: Signals) -> Result<(), DemoError> {
     let config = configuration(arguments, &directory.join("data"))?;
-    say("Starting a node in a temporary directory …")?;
+    say(INTRODUCTION)?;
+    say("\nStarting a node in a temporary directory …")?;
     let node = Box::pin(app::start(&config, &app::release(), None)).await?;
     let result = tokio::select! {
         result = Box::pin(perform(arguments, &config, &node)) => result,

@@ -43,6 +43,7 @@ fn loses_nothing(nodes: usize) {
     for expected in ["6 of 6 lamps run 2.1", "received on n3", "killed with SIGKILL", "is elected leader"] {
         assert!(text.contains(expected), "{expected} is missing:\n{text}");
     }
+    assert!(text.starts_with("This demo runs a cluster"), "{text}");
     let count = text.lines().find_map(|line| line.trim().split_once(" acknowledged, ")).expect("a tally").0;
     assert!(count.parse::<u32>().expect("a number") >= 180, "{text}");
     assert!(text.contains(&format!("{count} received, 0 lost; longest pause ")), "{text}");
@@ -82,12 +83,20 @@ fn the_last_screen_works_and_a_killed_node_returns() {
         let of = |name: &str| nodes.iter().find(|it| it["name"] == name)?["connections"].as_u64();
         Some(["n1", "n2", "n3"].map(|name| of(name).unwrap_or_default()))
     };
-    // Six lamps, eight sensors and the boiler stay connected.
-    let is_whole = |counts: [u64; 3]| counts.iter().sum::<u64>() >= 15;
+    // Six lamps, six meters and their backend, eight sensors and the boiler stay connected.
+    let is_whole = |counts: [u64; 3]| counts.iter().sum::<u64>() >= 22;
     assert!(holds_within(WAIT, || connections().is_some_and(|it| is_whole(it) && !it.contains(&0))));
-    pasted(&printed("kill -9 "));
-    assert!(holds_within(WAIT, || connections().is_some_and(|it| is_whole(it) && it[1] == 0)));
-    assert!(holds_within(WAIT, || line("n2 restarted with pid ").is_some()), "{}", demo.output.tail(40));
+    let kill = printed("kill -9 ");
+    let member = printed(&format!("  pid {} ", kill.trim().trim_start_matches("kill -9 ")));
+    let victim = ["n1", "n2", "n3"].iter().position(|it| member.trim().starts_with(it)).expect("a member");
+    let seen = demo.output.all().len();
+    let later = |text: &str| demo.output.all().split_off(seen).iter().any(|line| line.contains(text));
+    pasted(&kill);
+    assert!(holds_within(WAIT, || connections().is_some_and(|it| is_whole(it) && it[victim] == 0)));
+    let election = if member.contains(" leader ") { "is elected leader" } else { "is still the leader" };
+    for expected in [election, " received, 0 lost; longest pause ", " restarted with pid "] {
+        assert!(holds_within(WAIT, || later(expected)), "{expected}:\n{}", demo.output.tail(40));
+    }
     pasted(&printed(" cluster status ").replace(" cluster status ", " cluster wait --timeout 120 "));
 
     pasted(&format!("kill -s INT {}", demo.child.id()));

@@ -121,7 +121,9 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     let output = Command::new(binary()).args(["demo", "--once"]).output().expect("the binary starts");
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(text.contains("21.5") && text.contains("$me/device/commands/open  40"), "{text}");
+    assert!(text.starts_with("This demo runs a broker"), "{text}");
+    assert!(text.contains("$devices/thermometer/events/temperature  21.5"), "{text}");
+    assert!(text.contains("$me/device/commands/open  40"), "{text}");
     assert!(text.contains(r#"{"device":"thermometer","reading":21.5}"#), "{text}");
     assert!(text.contains("5 of 6 lamps never received the update"), "{text}");
     assert!(text.contains("6 of 6 lamps run 2.1"), "{text}");

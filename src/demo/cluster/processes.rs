@@ -12,6 +12,7 @@ use futures::future::try_join_all;
 use rookery_cli::arguments::server::DemoArguments;
 use rookery_cli::next;
 use tokio::net::TcpSocket;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::demo::hints::RESTART_DELAY;
@@ -111,8 +112,9 @@ impl DemoCluster {
     }
 
     /// Restarts each node that exits, after a delay in which the user can inspect the remaining cluster.
-    pub async fn supervise(&mut self) -> Result<(), DemoError> {
-        try_join_all(self.nodes.iter_mut().map(NodeProcess::supervise)).await.map(drop)
+    /// Each exit notifies `exits`.
+    pub async fn supervise(&mut self, exits: &Notify) -> Result<(), DemoError> {
+        try_join_all(self.nodes.iter_mut().map(|node| node.supervise(exits))).await.map(drop)
     }
 }
 
@@ -162,10 +164,11 @@ impl NodeProcess {
         Some(text)
     }
 
-    async fn supervise(&mut self) -> Result<(), DemoError> {
+    async fn supervise(&mut self, exits: &Notify) -> Result<(), DemoError> {
         loop {
             if let Some(ending) = self.ending() {
                 say(&format!("{ending}, and restarts in {} s.", RESTART_DELAY.as_secs()))?;
+                exits.notify_one();
                 sleep(RESTART_DELAY).await;
                 self.restart()?;
                 say(&format!("{} restarted with pid {}.", self.name, self.child.id()))?;

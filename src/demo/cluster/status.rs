@@ -22,30 +22,46 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn until_healthy(site: &DemoSite, cluster: &mut DemoCluster) -> Result<ClusterStatus, DemoError> {
     let mut status = ClusterStatus::default();
     for node in 0..site.nodes.len() {
-        status = poll(site, node, || cluster.expect_running(), |it| obstacle(it, site.nodes.len())).await?;
+        status = poll(
+            site,
+            [node].into_iter().cycle(),
+            || cluster.expect_running(),
+            |it| obstacle(it, site.nodes.len()),
+        )
+        .await?;
     }
     Ok(status)
 }
 
-/// Waits until another node than `killed` leads.
-pub async fn until_elected(site: &DemoSite, killed: usize) -> Result<ClusterStatus, DemoError> {
+/// Waits until a running node leads. Any node may be down, so the nodes are asked in turn.
+pub async fn until_elected(site: &DemoSite) -> Result<ClusterStatus, DemoError> {
     let obstacle = |status: &ClusterStatus| {
-        (status.leader.is_empty() || status.leader == node_name(killed))
-            .then(|| "no leader was elected".to_owned())
+        let is_led = status.nodes.iter().any(|it| it.name == status.leader && it.state != "unreachable");
+        (!is_led).then(|| "no leader was elected".to_owned())
     };
-    poll(site, (killed + 1) % site.nodes.len(), || Ok(()), obstacle).await
+    poll(site, (0..site.nodes.len()).cycle(), || Ok(()), obstacle).await
 }
 
-/// Prints each member's state, process and addresses.
-pub async fn show_members(site: &DemoSite, cluster: &mut DemoCluster) -> Result<(), DemoError> {
-    let mut members = until_healthy(site, cluster).await?.nodes;
-    members.sort_by(|a, b| a.name.cmp(&b.name));
+/// The index of the leader.
+pub fn leader_of(site: &DemoSite, status: &ClusterStatus) -> Result<usize, DemoError> {
+    let index = (0..site.nodes.len()).find(|node| node_name(*node) == status.leader);
+    index.ok_or_else(|| DemoError::Unexpected {
+        what: "the leader",
+        found: status.leader.clone(),
+        expected: "a node of the demo",
+    })
+}
+
+/// Prints each member's state, process and addresses, and returns the status that was printed.
+pub async fn show_members(site: &DemoSite, cluster: &mut DemoCluster) -> Result<ClusterStatus, DemoError> {
+    let mut status = until_healthy(site, cluster).await?;
+    status.nodes.sort_by(|a, b| a.name.cmp(&b.name));
     say(&format!("\nMembers, from {CLUSTER_SERVICE}/GetStatus over gRPC:"))?;
-    for (node, (member, addresses)) in members.iter().zip(&site.nodes).enumerate() {
+    for (node, (member, addresses)) in status.nodes.iter().zip(&site.nodes).enumerate() {
         let (name, state, pid) = (&member.name, &member.state, cluster.pid(node));
         say(&format!("  {name}  {state:<8}  pid {pid:<7}  MQTT {}  API {}", addresses.mqtts, addresses.api))?;
     }
-    Ok(())
+    Ok(status)
 }
 
 /// Why a cluster that should have `size` voters is not healthy yet.
@@ -64,16 +80,20 @@ fn obstacle(status: &ClusterStatus, size: usize) -> Option<String> {
     obstacles.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()))
 }
 
-/// Asks one node for the status until `obstacle` finds nothing. Gives up at once if `check` fails.
+/// Asks for the status until `obstacle` finds nothing. Gives up at once if `check` fails. `nodes` is endless, and yields
+/// the node to ask at first and after each failed call.
 async fn poll(
     site: &DemoSite,
-    node: usize,
+    mut nodes: impl Iterator<Item = usize>,
     mut check: impl FnMut() -> Result<(), DemoError>,
     obstacle: impl Fn(&ClusterStatus) -> Option<String>,
 ) -> Result<ClusterStatus, DemoError> {
-    let (deadline, mut client) = (now() + CLUSTER_WAIT_MAX, None);
+    let (deadline, mut client, mut node) = (now() + CLUSTER_WAIT_MAX, None, 0);
     loop {
         check()?;
+        if client.is_none() {
+            node = nodes.next().expect("the list is endless");
+        }
         let reason = match Box::pin(get_status(site, node, &mut client)).await {
             Ok(status) => match obstacle(&status) {
                 Some(reason) => reason,
