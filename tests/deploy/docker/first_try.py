@@ -94,3 +94,29 @@ def compose(directory):
     shell(f"{COMPOSE} down --volumes --timeout 1; mkdir -m 0700 deploy/secrets; openssl rand -hex 32 > deploy/secrets/admin.token")
     shell(f"{COMPOSE} create; {COMPOSE} run --rm secrets; {COMPOSE} cp n1:/run/secrets/admin.token .")
     shell(f"cmp admin.token deploy/secrets/admin.token; {COMPOSE} down --volumes")
+
+
+def compose_one_node():
+    project = pathlib.Path("one-node")
+    project.mkdir()
+    os.chdir(project)
+    file, service = pathlib.Path("compose.yaml"), block("docs/start/install.md", "healthcheck:")
+    file.write_text(service)
+    start = block("docs/start/install.md", "docker compose up")
+    assert "healthy" in shell(start)
+    store_message()
+    plain = f"mosquitto_sub -h localhost -p 1883 -u lab -P {PASSWORD} -C 1 -W 60 -t greeting"
+    assert "refused" in attempt(plain).stdout
+    assert "DNS:mqtt" in shell("openssl s_client -connect localhost:8883 | openssl x509 -noout -ext subjectAltName")
+
+    # Opening port 1883 recreates the container, which keeps its data and its CA.
+    file.write_text(service.replace("# ", ""))
+    shell("docker compose up --wait")
+    assert shell(plain) == "hello\n"
+    expect_message(8883)
+    shell("docker compose exec mqtt rookery status --strict")
+
+    shell("docker compose exec mqtt rookery node drain")
+    eventually("docker compose ps --format '{{.Health}}' | grep unhealthy")
+    shell("docker compose down --volumes")
+    os.chdir("..")

@@ -8,6 +8,7 @@ import pathlib
 import shutil
 import sys
 
+import dockerfile
 import first_try
 import publishing
 
@@ -39,6 +40,8 @@ def main(binary, directory):
         first_try.one_node()
         first_try.compose(directory)
         publishing.release(packages)
+        dockerfile.build(binary, directory)
+        first_try.compose_one_node()
 
 
 if __name__ == "__main__":
