@@ -15,6 +15,8 @@ type Way = (&'static str, &'static str, &'static str, &'static str);
 /// A guide with a fleet file.
 struct Recipe {
     page: &'static str,
+    /// The fleet file is the first one after this heading.
+    heading: &'static str,
     /// What arrives.
     ways: &'static [Way],
     /// Who must not publish where.
@@ -24,6 +26,7 @@ struct Recipe {
 const RECIPES: [Recipe; 5] = [
     Recipe {
         page: include_str!("../../docs/integrations/home-assistant.md"),
+        heading: "# Home Assistant",
         ways: &[
             ("zigbee2mqtt", "homeassistant/sensor/0x1/config", "homeassistant", "homeassistant/#"),
             ("zigbee2mqtt", "zigbee2mqtt/lamp", "homeassistant", "zigbee2mqtt/lamp"),
@@ -54,6 +57,7 @@ const RECIPES: [Recipe; 5] = [
     },
     Recipe {
         page: include_str!("../../docs/integrations/sparkplug.md"),
+        heading: "# Sparkplug B",
         ways: &[
             ("press-1", "spBv1.0/plant-7/NBIRTH/press-1", "host-application", "spBv1.0/#"),
             ("press-1", "spBv1.0/plant-7/DDATA/press-1/axis", "host-application", "spBv1.0/plant-7/DDATA/#"),
@@ -66,7 +70,8 @@ const RECIPES: [Recipe; 5] = [
         ],
     },
     Recipe {
-        page: include_str!("../../docs/integrations/chirpstack.md"),
+        page: include_str!("../../docs/devices/gateways.md"),
+        heading: "## ChirpStack",
         ways: &[
             (GATEWAY, "eu868/gateway/0016c001f153a14c/event/up", "chirpstack", "eu868/gateway/+/event/+"),
             (GATEWAY, "eu868/gateway/0016c001f153a14c/state/conn", "chirpstack", "eu868/gateway/+/state/+"),
@@ -81,6 +86,7 @@ const RECIPES: [Recipe; 5] = [
     },
     Recipe {
         page: include_str!("../../docs/integrations/mosquitto-bridge.md"),
+        heading: "# Mosquitto at the edge",
         ways: &[
             ("site-1", "sites/site-1/meter", "centre", "sites/+/meter"),
             ("centre", "sites/site-2/lamp", "site-2", "sites/site-2/#"),
@@ -89,6 +95,7 @@ const RECIPES: [Recipe; 5] = [
     },
     Recipe {
         page: include_str!("../../docs/mqtt/shared-subscriptions.md"),
+        heading: "# Shared subscriptions",
         ways: &[("meter-1", "$devices/meter-1/events", "billing", "$share/workers/$devices/+/events/#")],
         refused: &[("meter-1", "$devices/meter-2/events")],
     },
@@ -98,10 +105,10 @@ const GATEWAY: &str = "0016c001f153a14c";
 
 #[test]
 fn each_recipe_connects_its_systems() {
-    for Recipe { page, ways, refused } in RECIPES {
-        let heading = page.lines().next().expect("the page has a title");
+    for Recipe { page, heading, ways, refused } in RECIPES {
+        let (_, section) = page.split_once(heading).expect("the page has the heading");
         let site = Site::new();
-        let passwords = apply(&site, page);
+        let passwords = apply(&site, section);
         run(async {
             let client = async |login: &str, number: usize| {
                 let connect = Connect::new(&format!("{login}-{number}")).login(login, &passwords[login]);
