@@ -79,6 +79,8 @@ pub(crate) enum NotPublished {
     Refused(String),
     /// The failure is temporary.
     NotNow(String),
+    /// A conditional write failed, because another writer came first.
+    Conflict(String),
 }
 
 /// Publishes a message that a bridge has received, as the registry or broker that owns the output.
@@ -117,6 +119,9 @@ pub(crate) async fn submit(
 impl From<PublisherError> for NotPublished {
     fn from(error: PublisherError) -> Self {
         match error {
+            PublisherError::NotStored(StoreError::Rejected(Rejection::OtherVersion { .. })) => {
+                Self::Conflict(error.to_string())
+            }
             PublisherError::Refused(_)
             | PublisherError::NotCustom
             | PublisherError::NotStored(StoreError::Rejected(_))
@@ -136,10 +141,7 @@ fn is_passing(error: &PublisherError) -> bool {
         Rejection::TooMany { limit, .. } => {
             matches!(limit, Limit::Memory | Limit::FairShare(QueueBytes) | Limit::FolderQuota(QueueBytes))
         }
-        _ => matches!(
-            rejection,
-            Rejection::SpoolFull | Rejection::PartMissing | Rejection::OtherVersion { .. }
-        ),
+        _ => matches!(rejection, Rejection::SpoolFull | Rejection::PartMissing),
     }
 }
 
@@ -262,7 +264,7 @@ impl DeadLetters<'_> {
             (DeadLetterAction::Retry, false) => transfer(self.output.id, with_cause(it, None)),
             (DeadLetterAction::Retry, true) => match publish(self.host, &self.output.space, it).await {
                 Ok(()) => delete,
-                Err(NotPublished::Refused(why) | NotPublished::NotNow(why)) => {
+                Err(NotPublished::Refused(why) | NotPublished::NotNow(why) | NotPublished::Conflict(why)) => {
                     transfer(from, letter(it, &why, true))
                 }
             },
@@ -278,5 +280,21 @@ fn parse_token(token: &str) -> Result<(u16, Option<QueuePosition>), InvalidKey> 
             Ok((partition as u16, Some(QueuePosition { number, offset })))
         }
         _ => Err(InvalidKey::new("page_token", "is not a token of this listing")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A temporary failure would make a merging output back off, and report that it is retrying.
+    #[test]
+    fn a_version_conflict_is_not_a_temporary_failure() {
+        let failure =
+            |rejection| NotPublished::from(PublisherError::NotStored(StoreError::Rejected(rejection)));
+        let conflict = failure(Rejection::OtherVersion { given: 1, current: 2 });
+        assert!(matches!(conflict, NotPublished::Conflict(_)), "{conflict:?}");
+        let full = failure(Rejection::SpoolFull);
+        assert!(matches!(full, NotPublished::NotNow(_)), "{full:?}");
     }
 }

@@ -8,13 +8,12 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
 use rookery_egress::failure::SendFailure;
-use rookery_engine::actors::publisher::{PublisherError, SubmitOptions, SubmittedPublish};
+use rookery_engine::actors::publisher::{SubmitOptions, SubmittedPublish};
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Catalog, Rejection};
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::twin::TwinDocument;
-use rookery_engine::store::StoreError;
 
 use super::child_publisher::ChildPublisher;
 use super::contract::BatchEntry;
@@ -100,9 +99,10 @@ impl<'a> StateMerger<'a> {
             }
         }
         for (StateWrite { mut backlog, count, child, .. }, submitted) in writes.into_iter().zip(in_flight) {
-            match self.is_stored(submitted).await {
-                Ok(true) => self.finish(&mut backlog, count, &Ok(Some(child))),
-                Ok(false) => {}
+            match self.commit(submitted).await {
+                Ok(()) => self.finish(&mut backlog, count, &Ok(Some(child))),
+                // The other writer's state is in this node's catalog, so the next round merges into it.
+                Err(NotPublished::Conflict(_)) => {}
                 Err(NotPublished::Refused(_)) if count > 1 => backlog.is_one_by_one = true,
                 Err(NotPublished::Refused(error)) => self.finish(&mut backlog, 1, &Err(error)),
                 Err(NotPublished::NotNow(error)) => return Err(SendFailure::not_ready("send", error)),
@@ -114,16 +114,10 @@ impl<'a> StateMerger<'a> {
         Ok(())
     }
 
-    /// Waits for a write. `false` means that another writer came first, whose state is now in this node's catalog.
-    async fn is_stored(
-        &self,
-        submitted: Result<SubmittedPublish, NotPublished>,
-    ) -> Result<bool, NotPublished> {
-        match submitted?.finish(&self.publisher.host.environment).await {
-            Ok(_) => Ok(true),
-            Err(PublisherError::NotStored(StoreError::Rejected(Rejection::OtherVersion { .. }))) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+    /// Waits for a write. A fast commit can fail as early as the submission.
+    async fn commit(&self, submitted: Result<SubmittedPublish, NotPublished>) -> Result<(), NotPublished> {
+        submitted?.finish(&self.publisher.host.environment).await?;
+        Ok(())
     }
 
     fn finish(&mut self, backlog: &mut ChildBacklog, count: usize, result: &PublishResult<DeviceId>) {

@@ -55,7 +55,9 @@ pub(super) async fn publish<T, Submitting: Future<Output = Submission<T>>>(
         match finish(host, oldest).await {
             Ok(published) => confirm(index, Ok(published)),
             Err(NotPublished::Refused(error)) => confirm(index, Err(error)),
-            Err(NotPublished::NotNow(error)) => return Err(SendFailure::not_ready("send", error)),
+            Err(NotPublished::NotNow(error) | NotPublished::Conflict(error)) => {
+                return Err(SendFailure::not_ready("send", error));
+            }
         }
     }
     Ok(())

@@ -67,7 +67,7 @@ impl LocalSide {
                 health.received.fetch_add(1, Ordering::Relaxed);
                 return Ok(());
             }
-            Err(NotPublished::NotNow(why)) => return Err(not_now(&why)),
+            Err(NotPublished::NotNow(why) | NotPublished::Conflict(why)) => return Err(not_now(&why)),
             Err(NotPublished::Refused(why)) => format!("received, and not published: {why}"),
         };
         let environment = &host.environment;
