@@ -86,7 +86,8 @@ fn common_tasks_are_two_clicks_from_the_index() {
         let names_task = |line: &str| line.to_lowercase().contains(task);
         let mut pages = index.lines().filter(|line| names_task(line)).flat_map(links);
         let is_found = pages.any(|link| {
-            prose(&read(linked(INDEX, link))).any(|(_, line)| line.starts_with('#') && names_task(line))
+            let page = link.split_once('#').map_or(link, |(page, _)| page);
+            prose(&read(linked(INDEX, page))).any(|(_, line)| line.starts_with('#') && names_task(line))
         });
         assert!(is_found, "{INDEX} must mention {task:?} beside a link to a page with that heading");
     }

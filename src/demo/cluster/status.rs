@@ -80,8 +80,8 @@ fn obstacle(status: &ClusterStatus, size: usize) -> Option<String> {
     obstacles.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()))
 }
 
-/// Asks for the status until `obstacle` finds nothing. Gives up at once if `check` fails. `nodes` is endless, and yields
-/// the node to ask at first and after each failed call.
+/// Asks for the status until `obstacle` finds nothing. Gives up at once if `check` fails. `nodes` is endless, and
+/// yields the node to ask at first and after each failed call.
 async fn poll(
     site: &DemoSite,
     mut nodes: impl Iterator<Item = usize>,

@@ -43,11 +43,11 @@ def import_stand_ins(binary, directory):
         tree.add("built/rookery", binary.read_bytes(), mode=0o755)
     with image.Tree(directory / "base.tar.gz") as tree:
         add_libraries(tree, [binary])
-        tree.add("etc/passwd", f"nonroot:x:{NONROOT}:{NONROOT}:nonroot:/home/nonroot:/sbin/nologin\n".encode())
-        tree.folder("home/nonroot", mode=0o700, owner=NONROOT)
+        tree.add("etc/passwd", f"nonroot:x:{NONROOT}:{NONROOT}:nonroot:/nonroot:/sbin/nologin\n".encode())
+        tree.folder("nonroot", mode=0o700, owner=NONROOT)
         tree.folder("tmp", mode=0o1777)
     shell(f"docker import builder.tar.gz {builder}", cwd=directory)
-    shell(f"docker import -c 'USER {NONROOT}' -c 'WORKDIR /home/nonroot' base.tar.gz {base}", cwd=directory)
+    shell(f"docker import -c 'USER {NONROOT}' -c 'WORKDIR /nonroot' base.tar.gz {base}", cwd=directory)
 
 
 def expect_complete_source(binary, directory):
