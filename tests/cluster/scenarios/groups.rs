@@ -98,11 +98,13 @@ fn the_share_of_a_silent_or_leaving_clean_member_goes_to_other_nodes() {
 #[test]
 fn a_persistent_group_loses_nothing_when_the_node_of_a_member_is_killed() {
     on_three_nodes(|cluster| {
-        // A change of leader would deliver the held messages again.
-        wait_until_leaders_settle(cluster);
         run(async {
             let site = Site::create(cluster).await;
             let persistent = || clean(&site).persistent(3600);
+            // A new cluster has no partitions until its first persistent session.
+            Client::connected_tcp(&cluster.node(0), &persistent()).await.disconnect().await;
+            // A change of leader would deliver the held messages again.
+            wait_until_leaders_settle(cluster);
             let (victim, wanderer) = (cluster.leader(0), persistent());
             let survivors = others(cluster, victim);
             let _lost = hold(&site, victim, wanderer.clone(), &[0, 1, 2]).await;
