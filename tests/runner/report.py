@@ -10,8 +10,11 @@ from .jobs import Result
 
 FAILURE_LINES_SHOWN = 60
 SLOWEST_SHOWN = 10
+CAUSE_CHARACTERS_SHOWN = 300
 # Printed by tests/harness/src/skip.rs.
 SKIP = re.compile(r"^not checked: .*?, because (.*)$", re.MULTILINE)
+# The first line of a Rust panic's message, or a Python exception.
+CAUSE = re.compile(r"(?:panicked at .*:\n|^(?=[\w.]+(?:Error|Exception)\b))(.+)", re.MULTILINE)
 
 
 class Report:
@@ -79,7 +82,11 @@ class Report:
             print(hint)
         failed, skipped = len(self._failed), self._skipped.total()
         if failed:
-            print("Failed (rerun with ./tests/run --failed):", *(it.name for it in self._failed), sep="\n  ")
+            print("Failed (rerun with ./tests/run --failed):")
+            for result in self._failed:
+                # CI may show only the end of the output, which then lacks the logs above.
+                causes = [it[:CAUSE_CHARACTERS_SHOWN] for it in CAUSE.findall(result.output)]
+                print(f"  {result.name}", *causes[-2:], sep="\n    ")
         if skipped:
             print("Skipped:")
             for (subject, reason), count in self._skipped.items():

@@ -38,7 +38,7 @@ for name in names:
     if "skips" in name:
         print(f"\\nnot checked: {name}, because only root may mount")
     failed += [name] * ("fails" in name)
-    print("the cause\\nFAILED" if name in failed else "ok")
+    print("thread panicked at a.rs:1:1:\\nthe cause\\nFAILED" if name in failed else "ok")
 if failed:
     print("\\nfailures:\\n\\nfailures:", *failed, sep="\\n    ")
 print(f"\\ntest result: ok. {len(names) - len(failed)} passed; {len(failed)} failed", flush=True)
@@ -130,6 +130,9 @@ class Verdicts(unittest.TestCase):
 
     def test_the_output_of_a_failure_is_shown(self):
         self.assertIn("the cause", run("a_fails")[1])
+
+    def test_the_last_lines_name_the_cause_of_a_failure(self):
+        self.assertEqual(run("a_fails")[1][-3:], ["  demo a_fails", "    the cause", "0 passed, 1 failed"])
 
 
 class Selection(unittest.TestCase):
