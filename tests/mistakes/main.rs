@@ -17,6 +17,7 @@ cases!(members {
     rejoin_after_a_crash,
     rejoin_with_a_copied_name,
     rejoin_with_last_replicas,
+    removed_before_its_first_entry,
     replacement_quotas
 });
 

@@ -1,6 +1,7 @@
 """A cluster with queued messages and a raised quota, and the steps that an operator takes on its machines."""
 
 import contextlib
+import http.client
 import json
 import re
 import signal
@@ -68,6 +69,20 @@ class Machine(Node):
         self.shut_down()
         command = re.findall(r"To return to it, stop this node, run `([^`\n]+)`", self.log.read_text())[-1]
         subprocess.run(["sh", "-c", command], check=False)
+        self.start()
+
+    def is_reported_removed(self):
+        """Reads /readyz, which also answers if the node has no catalog to check a token against."""
+        connection = http.client.HTTPConnection(HOST, self.ports["ops"], timeout=2)
+        with contextlib.suppress(OSError), contextlib.closing(connection):
+            connection.request("GET", "/readyz")
+            return b"this node was removed from the cluster" in connection.getresponse().read()
+        return False
+
+    def join_anew(self):
+        """Follows the runbook "A removed node is still running"."""
+        self.shut_down()
+        (self.data / "raft").rename(self.data / f"raft.old-{next(self.stage.numbers)}")
         self.start()
 
     def swap_disk(self):

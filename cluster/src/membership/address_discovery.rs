@@ -5,6 +5,9 @@
 //! its `join` addresses, and at the other members' addresses in case they were swapped. The certificate presented at an
 //! address identifies a node and its cluster. This is only a hint: every connection still verifies the member's
 //! certificate, so no other node can impersonate it.
+//!
+//! The search can also find members that this node's log does not list. They are asked whether this node was removed,
+//! because a pre-vote reports that only if the log lists a voter that still runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use crate::machine::applied::Applied;
 use crate::pki::PeerIdentity;
 use crate::transport::Channels;
 use crate::transport::dial::unverified_identity_at;
+use crate::transport::removal_probe::reports_removal;
 
 /// Time between two searches.
 const ROUND: Duration = Duration::from_secs(1);
@@ -80,12 +84,17 @@ impl AddressDiscovery {
             (!answers).then(|| (*node_id, address.clone()))
         });
         let mut missing: BTreeMap<u64, String> = join_all(asked).await.into_iter().flatten().collect();
-        if missing.is_empty() {
+        let has_own_admission = known.contains_key(&self.identity.node_id);
+        if missing.is_empty() && has_own_admission {
             return missing;
         }
+        let mut unlisted = BTreeMap::new();
         let places: BTreeSet<&String> = self.join.iter().chain(known.values()).collect();
         for (found, address) in self.who_is_at(places).await {
-            if found.cluster_id == self.identity.cluster_id && missing.remove(&found.node_id).is_some() {
+            if found.cluster_id != self.identity.cluster_id || found.node_id == self.identity.node_id {
+                continue;
+            }
+            if missing.remove(&found.node_id).is_some() {
                 tracing::info!(
                     node_id = found.node_id,
                     node_name = node_name(found.node_id),
@@ -93,9 +102,23 @@ impl AddressDiscovery {
                     "a member was found at a new address"
                 );
                 self.channels.set_found(found.node_id, address);
+            } else if !known.contains_key(&found.node_id) {
+                unlisted.insert(found.node_id, address);
             }
         }
+        self.ask_if_removed(unlisted).await;
         missing
+    }
+
+    /// Fences this node permanently if one of these members reports its removal.
+    async fn ask_if_removed(&self, members: BTreeMap<u64, String>) {
+        let asked = members.into_iter().map(async |(node_id, address)| {
+            let channel = self.channels.channel_at(node_id, &address).ok()?;
+            reports_removal(channel, self.identity.node_id).await
+        });
+        if join_all(asked).await.contains(&Some(true)) {
+            self.applied.report_removed();
+        }
     }
 
     /// Identifies the nodes at these addresses. A DNS name may resolve to several nodes.

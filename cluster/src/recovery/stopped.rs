@@ -1,25 +1,18 @@
 //! What a stopped node's files, and the other members, say about the node's membership.
 
 use std::path::Path;
-use std::time::Duration;
 
 use futures::future::join_all;
-use rookery_proto::rookery::cluster::v1::AppendEntriesRequest;
-use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
-use tokio::time::timeout;
 
 use super::recover::Known;
-use crate::entries::convert;
-use crate::entries::raft::{Membership, Vote};
+use crate::entries::raft::Membership;
 use crate::interface::error::ClusterStartError;
 use crate::pki::{self, PeerIdentity};
 use crate::storage::credentials;
 use crate::storage::identity::{self, DataDir};
 use crate::storage::snapshot::store;
-use crate::transport::{Channels, PeerRefusal};
-
-/// The time for the other members to answer.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
+use crate::transport::Channels;
+use crate::transport::removal_probe::reports_removal;
 
 /// Identifies a node among all clusters. Unlike a name, it is never reused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,13 +100,7 @@ impl StoppedNode {
     }
 }
 
-/// Sends an append for term 0, which has no effect in any release, and returns whether the voter reports a removal.
 async fn ask_voter(channels: &Channels, voter: u64, recorded: &RecordedMembership) -> Option<bool> {
     let channel = channels.channel_at(voter, &recorded.members.get_node(&voter)?.address).ok()?;
-    let vote = Some(convert::vote_message(&Vote::new(0, recorded.node_id)));
-    let request = AppendEntriesRequest { vote, ..AppendEntriesRequest::default() };
-    match timeout(ANSWER_WAIT, RaftClient::new(channel).append_entries(request)).await.ok()? {
-        Ok(_) => Some(false),
-        Err(status) => (PeerRefusal::of(&status) == Some(PeerRefusal::Removed)).then_some(true),
-    }
+    reports_removal(channel, recorded.node_id).await
 }

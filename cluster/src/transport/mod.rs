@@ -4,6 +4,7 @@
 //! decides which nodes may call, and [`refusal`] encodes the rejections that a caller must act on. [`dial`] opens
 //! connections, falling back to a member's last source address ([`origins`]), and [`channels`] caches them. [`ask`]
 //! carries the application's requests between nodes. [`arrivals`] tells a slow sender from a silent one.
+//! [`removal_probe`] asks whether this node is still admitted.
 
 pub(crate) mod admission;
 pub(crate) mod arrivals;
@@ -12,6 +13,7 @@ pub(crate) mod channels;
 pub(crate) mod dial;
 pub(crate) mod origins;
 pub(crate) mod refusal;
+pub(crate) mod removal_probe;
 pub(crate) mod server;
 #[cfg(test)]
 pub(crate) mod test_ports;

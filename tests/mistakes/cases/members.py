@@ -1,6 +1,6 @@
 """Combinations of mistakes with the members of a cluster."""
 
-from operated import QUOTA_VARIABLE, OperatedCluster
+from operated import QUOTA_VARIABLE, Machine, OperatedCluster
 from stage import HOST, same, until
 
 
@@ -152,3 +152,22 @@ def replacement_quotas(stage):
     n3.shut_down()
     n3.environment[QUOTA_VARIABLE] = str(1 << 30)
     assert not n3.up().has_quota()
+
+
+def removed_before_its_first_entry(stage):
+    """The node knew no voter that could report its removal, and waited for a leader forever."""
+    cluster = OperatedCluster(stage)
+    n1 = cluster.nodes[0]
+    wrong_address = f"--advertise-peer={HOST}:{stage.port()}"
+    arguments = [f"--join={HOST}:{n1.ports['peer']}", "--join-secret-file", stage.folder / "join.secret"]
+    n4 = Machine(stage, "n4", arguments=[*arguments, wrong_address])
+    n4.start()
+    until(n4.node_id, "n4 is admitted")
+    assert not n4.is_reported_removed()
+    n1.run("cluster", "remove", "n4")
+    until(n4.is_reported_removed, "n4 reports its removal")
+    n4.command.remove(wrong_address)
+    n4.join_anew()
+    cluster.nodes.append(n4)
+    cluster.until_settled()
+    cluster.check_nothing_lost()

@@ -114,6 +114,9 @@ class Operators:
             self.leave(node)
         elif details.get("draining"):
             self.command(node, "node", "undrain")
+        elif not details and node.is_reported_removed():
+            self.say(f"  {node.name} was removed, and joins anew")
+            node.join_anew()
 
     def repair_membership(self, node):
         """Ends evacuations, and removes members without a machine. Returns whether all members store queues."""

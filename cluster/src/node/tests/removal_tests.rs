@@ -36,3 +36,21 @@ async fn the_epoch_of_a_removed_node_ends_once_its_work_is_done() {
     removed.end().await;
     leader.end().await;
 }
+
+/// Such a node knows no voter, so no pre-vote can tell it about its removal.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_removed_before_its_first_entry_learns_of_the_removal() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let leader = start_serving("a", dirs[0].path(), &[]).await;
+    let join = [leader.node.peer_address().unwrap().to_string()];
+    let (_silent, advertise) = listener();
+    let unreachable = PeerOptions { advertise, ..settings(listener().0, &join, None) };
+    let removed = start_release("b", dirs[1].path(), unreachable, Formats::new(1, 2)).await;
+    until("the node is admitted", || removed.id() != 0).await;
+
+    leader.node.remove(removed.id()).await.unwrap();
+    until("the node knows of its removal", || removed.node.is_removed()).await;
+    assert!(removed.node.members().borrow().is_empty(), "no entry has arrived");
+    removed.end().await;
+    leader.end().await;
+}
