@@ -6,6 +6,7 @@ ROOKERY_BREAKDOWN_SCALE=10 gives the full sizes, for a release build.
 import contextlib
 import os
 import resource
+import signal
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 
@@ -40,6 +41,8 @@ def shown_everywhere(stage):
 
 
 def counted_node(stage):
+    # The full sizes take longer than a case's usual limit.
+    signal.alarm(3000)
     node = AgedNode(AgingClock(stage), counts_heap=True).up()
     cycles.set_up(node)
     return node
