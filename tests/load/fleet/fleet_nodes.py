@@ -15,6 +15,9 @@ from typing import Any
 import nodes
 from stage import HOST, Stage
 
+# As in the manual's production setup. The default is too short for the shutdown snapshot of a large fleet.
+GRACE_PERIOD_S = 60
+
 
 def wait_for(condition: Callable[[], object], seconds: float, what: str) -> None:
     deadline = time.monotonic() + seconds
@@ -115,7 +118,8 @@ class Cluster:
         stage.environment = {name: value for name, value in stage.environment.items() if not name.startswith("OTEL_")}
         self.nodes: list[Node] = []
         self.config = self.folder / "rookery.toml"
-        self.config.write_text(f'[node]\nmemory_bytes_max = "{memory}"\n[quotas]\ncommand_bytes_max = "512MiB"\n')
+        node = f'[node]\nmemory_bytes_max = "{memory}"\ngrace_period_s = {GRACE_PERIOD_S}\n'
+        self.config.write_text(f'{node}[quotas]\ncommand_bytes_max = "512MiB"\n')
         # The peak memory of the last command.
         self.cli_bytes = 0
         # Maps a node's peer port to the port that other nodes connect to.
