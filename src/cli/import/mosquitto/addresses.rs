@@ -339,7 +339,7 @@ fn certificate_listener<'a>(
         let username = listener.admits_certificates()?;
         // A certificate takes over the device that has its common name and no credentials.
         let has_same_users = listener.files.is_unrestricted()
-            || username != CertificateUsername::Subject && listener.files.has_same_permissions(files);
+            || username == CertificateUsername::CommonName && listener.files.has_same_permissions(files);
         let has_other_users = !has_same_users && imported.names_without_password().any(names::fits);
         let obstacle =
             listener.options.has_crl.then_some(HAS_CRL).or(has_other_users.then_some(HAS_OTHER_USERS));

@@ -158,6 +158,7 @@ fn the_ca_is_trusted_only_if_it_admits_no_further_certificates() {
             "no rule allows publish `dt/{name}`",
         ),
         ("require_certificate true\n".to_owned(), "admitted no client"),
+        ("require_certificate true\nallow_anonymous true\n".to_owned(), "would get that user's topics"),
     ] {
         let report = with(&options);
         assert!(report.contains(part) && !report.contains("authority add mosquitto"), "{report}");
