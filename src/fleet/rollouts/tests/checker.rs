@@ -52,7 +52,7 @@ pub struct ExpectedCommand {
     is_accepted: bool,
     is_sent: bool,
     is_delivered: bool,
-    /// Whether a newer command with the same key was accepted.
+    /// Whether a newer command with the same key was accepted before this one was canceled or had expired.
     has_successor: bool,
 }
 
@@ -107,7 +107,9 @@ impl World {
         self.update_expected(device, change, |it| it.is_accepted = true);
         let key = &self.changes[change].command.key;
         for older in self.devices[device].commands.iter_mut().filter(|it| it.change < change) {
-            older.has_successor |= !key.is_empty() && self.changes[older.change].command.key == *key;
+            let theirs = &self.changes[older.change];
+            let is_open = !theirs.is_canceled && self.cluster.now < theirs.expires_at;
+            older.has_successor |= is_open && !key.is_empty() && theirs.command.key == *key;
         }
     }
 
