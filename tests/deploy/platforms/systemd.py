@@ -18,6 +18,8 @@ from runner.jobs import ROOT
 
 SETTINGS = "/etc/rookery/rookery.toml"
 DROP_IN = "/etc/systemd/system/rookery.service.d/override.conf"
+# An upgrade from a release before 0.8.0 writes this file, so that a wrapper keeps Type=exec.
+WRAPPER_DROP_IN = Path(DROP_IN).with_name("00-wrapper.conf")
 HAS_DATA = "rookery registry get plant"
 
 
@@ -138,6 +140,7 @@ def upgrade_from_the_previous_release(guest):
             > /usr/local/bin/wrapper
         chmod 755 /usr/local/bin/wrapper""")
     guest.run(drop_in("[Service]\nExecStart=\nExecStart=/usr/local/bin/wrapper"))
+    guest.run(rf"printf '[Service]\nType=exec\n' > {WRAPPER_DROP_IN}")
     guest.run("dpkg --install previous/*.deb; systemctl enable --now rookery")
     guest.wait_for("rookery status")
     running_version = "/proc/$(pgrep -x rookery)/exe --version"
@@ -151,9 +154,14 @@ def upgrade_from_the_previous_release(guest):
         grep edited {SETTINGS}""")
     assert "warning: rookery" not in printed, printed
     assert release.VERSION not in guest.run(running_version)
+    printed = guest.run(f"""
+        rm {WRAPPER_DROP_IN}
+        /var/lib/dpkg/info/rookery.postinst configure 0.7.0
+        systemctl is-active rookery""")
+    assert "keeps Type=exec" in printed and "warning: rookery" not in printed, printed
     guest.run(f"""
         sed -i /NOTIFY_SOCKET/d /usr/local/bin/wrapper
-        rm {Path(DROP_IN).parent}/00-wrapper.conf
+        rm {WRAPPER_DROP_IN}
         dpkg --install ./rookery_*.deb
         systemctl show --property=Type rookery | grep notify
         systemctl is-active rookery""")
