@@ -52,7 +52,8 @@ pub struct ExpectedCommand {
     is_accepted: bool,
     is_sent: bool,
     is_delivered: bool,
-    /// Whether a newer command with the same key was accepted before this one was canceled or had expired.
+    is_withdrawn: bool,
+    /// Whether a newer command with the same key was accepted before this one was withdrawn or its change had finished.
     has_successor: bool,
 }
 
@@ -108,7 +109,8 @@ impl World {
         let key = &self.changes[change].command.key;
         for older in self.devices[device].commands.iter_mut().filter(|it| it.change < change) {
             let theirs = &self.changes[older.change];
-            let is_open = !theirs.is_canceled && self.cluster.now < theirs.expires_at;
+            let is_finished = self.cluster.rollout(&theirs.name).is_some_and(|it| it.state.is_finished());
+            let is_open = !older.is_withdrawn && !is_finished;
             older.has_successor |= is_open && !key.is_empty() && theirs.command.key == *key;
         }
     }
@@ -130,6 +132,11 @@ impl World {
                 Event::CommandDone { device, command } if command.status == CommandStatus::Delivered => {
                     self.update_expected(self.device_with(&device), change_of(&command), |it| {
                         it.is_delivered = true
+                    });
+                }
+                Event::CommandDone { device, command } if command.status == CommandStatus::Canceled => {
+                    self.update_expected(self.device_with(&device), change_of(&command), |it| {
+                        it.is_withdrawn = true
                     });
                 }
                 Event::PermanentSet { topic, payload, .. } if topic.kind() == Some(Kind::Config) => {
