@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.8.0"
-COMMIT = "464432f"
+VERSION = "0.9.0"
+COMMIT = "427ba16"
 # The newest data format that it writes.
-FORMAT = 8
+FORMAT = 9
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

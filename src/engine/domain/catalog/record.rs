@@ -58,6 +58,8 @@ pub enum Record {
     Format8,
     /// Commands are applied by the rules of format 9.
     Format9,
+    /// Commands are applied by the rules of format 10.
+    Format10,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -222,6 +224,7 @@ impl Catalog {
             .chain((self.format >= 7).then_some(Record::Format7))
             .chain((self.format >= 8).then_some(Record::Format8))
             .chain((self.format >= 9).then_some(Record::Format9))
+            .chain((self.format >= 10).then_some(Record::Format10))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))

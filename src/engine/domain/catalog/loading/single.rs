@@ -20,6 +20,7 @@ impl Catalog {
             Record::Format7 => self.enter_format(7),
             Record::Format8 => self.enter_format(8),
             Record::Format9 => self.enter_format(9),
+            Record::Format10 => self.enter_format(10),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;
