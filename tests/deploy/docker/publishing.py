@@ -40,6 +40,8 @@ def release(packages):
     expect_refusal(f"{SCRIPTS}/assemble {arguments}", ".deb is missing")
     add_other_architecture(packages, version)
     shell(f"{SCRIPTS}/assemble {arguments}")
+    # The release page once said "See the upgrade notes", and had none.
+    assert not version.endswith(".0") or "\n### Upgrade notes\n" in (packages / "NOTES.md").read_text()
     components = json.loads((packages / f"rookery-{version}.cdx.json").read_text())["components"]
     assert {"rustls", "openraft"} <= {it["name"] for it in components}
     assert shell("sha256sum --check SHA256SUMS", cwd=packages).count(": OK") == len(list(packages.iterdir())) - 1
