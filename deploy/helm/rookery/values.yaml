@@ -49,7 +49,7 @@ voters:
   persistence:
     # Disable only for evaluation: a voter that loses its disk has to be replaced.
     enabled: true
-    # To change this later, see "Grow the volumes" in docs/operations/kubernetes.md.
+    # To change this later, see "Grow the volumes" in docs/operations/kubernetes-recovery.md.
     size: 20Gi
     # The storage class; empty = the default one.
     storageClass: ""
@@ -216,7 +216,7 @@ backup:
     image: busybox:1.37
 
 # Restores a backup into the first voter's volume, while both StatefulSets are scaled to 0. See "Restoring a backup" in
-# docs/operations/kubernetes.md.
+# docs/operations/kubernetes-recovery.md.
 restore:
   enabled: false
   # A file in the backup volume. Empty = the newest scheduled backup.

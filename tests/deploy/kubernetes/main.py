@@ -1,4 +1,4 @@
-"""Types the commands of docs/operations/kubernetes.md on a real Kubernetes.
+"""Types the commands of docs/operations/kubernetes*.md on a real Kubernetes.
 
     python main.py BINARY [PART...]
 

@@ -1,4 +1,4 @@
-"""An operator's shell for one namespace, in which the commands of docs/operations/kubernetes.md are typed."""
+"""An operator's shell for one namespace, in which the commands of docs/operations/kubernetes*.md are typed."""
 
 import base64
 import json
@@ -11,9 +11,8 @@ import time
 
 from lab import REPOSITORY, wait
 
-BLOCKS = re.findall(
-    r"^```\w*\n(.*?)^```$", (REPOSITORY / "docs/operations/kubernetes.md").read_text(), re.MULTILINE | re.DOTALL
-)
+PAGES = [REPOSITORY / "docs/operations" / name for name in ("kubernetes.md", "kubernetes-recovery.md")]
+BLOCKS = [it for page in PAGES for it in re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)]
 
 BEGUN = time.monotonic()
 

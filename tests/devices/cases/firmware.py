@@ -20,10 +20,10 @@ PARTIAL_HELLO = b"\x16\3\1\2\0\1"
 CLONE_NEWNET = 0x40000000
 
 
-def run_recipe(node, heading):
-    section = (DOCS / "mqtt/microcontrollers.md").read_text().split(f"# {heading}\n")[1]
+def run_recipe(node, heading, page="mqtt/microcontrollers.md"):
+    section = (DOCS / page).read_text().split(f"# {heading}\n")[1]
     script = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1]
-    script = script.replace("data/pki", f"{node.data}/pki").replace("192.0.2.10", "127.0.0.1")
+    script = re.sub("(data|/var/lib/rookery)/pki", f"{node.data}/pki", script).replace("192.0.2.10", "127.0.0.1")
     succeed("sh", "-ec", script, cwd=node.stage.folder)
 
 
@@ -123,7 +123,7 @@ def rsa_beside_ecdsa(stage):
 
     # While the RSA files are unusable, the old ones stay in use and the main certificate can still change.
     key.unlink()
-    run_recipe(node, "Rotate the server key")
+    run_recipe(node, "Rotate the server key", "operations/certificates.md")
     until(lambda: Modem(node).public_key() != pinned, "the main key is rotated")
     same(Modem(node, RSA_ONLY).public_key(), rsa)
     run_recipe(node, "Add an RSA certificate")

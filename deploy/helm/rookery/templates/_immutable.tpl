@@ -23,7 +23,7 @@ after Helm has upgraded the others. */ -}}
     {{- end -}}
     {{- range $field, $value := $current -}}
       {{- include "rookery.report" (list $found "errors" (printf "%s.persistence.%s is %s in the StatefulSet %s," $key $field (toJson $value) $name)
-          "and Kubernetes cannot change it. Keep that value, or follow \"Grow the volumes\" in docs/operations/kubernetes.md") -}}
+          "and Kubernetes cannot change it. Keep that value, or follow \"Grow the volumes\" in docs/operations/kubernetes-recovery.md") -}}
     {{- end -}}
     {{- if ne (get .spec.selector.matchLabels "app.kubernetes.io/name") (default $root.Chart.Name $root.Values.nameOverride) -}}
       {{- include "rookery.report" (list $found "errors" "nameOverride cannot change, because it is in the selector of the StatefulSet" $name) -}}
