@@ -109,7 +109,14 @@ fn links_lead_somewhere() {
 #[test]
 fn the_guides_to_the_code_name_files_by_their_full_paths() {
     let mut findings = Vec::new();
-    let guides = ["ARCHITECTURE.md", "CONTRIBUTING.md", "src/engine/DESIGN.md", "src/outputs/DESIGN.md"];
+    let guides = [
+        "ARCHITECTURE.md",
+        "CONTRIBUTING.md",
+        "src/api/DESIGN.md",
+        "src/engine/DESIGN.md",
+        "src/outputs/DESIGN.md",
+        "tests/README.md",
+    ];
     for file in files(&guides).into_iter().filter(|file| guides.contains(&file.path.as_str())) {
         for (number, line) in prose(&file.text) {
             let code = line.split('`').skip(1).step_by(2);
