@@ -12,7 +12,7 @@ import time
 from lab import REPOSITORY, wait
 
 PAGES = [REPOSITORY / "docs/operations" / name for name in ("kubernetes.md", "kubernetes-recovery.md")]
-BLOCKS = [it for page in PAGES for it in re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)]
+BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", "".join(it.read_text() for it in PAGES), re.MULTILINE | re.DOTALL)
 
 BEGUN = time.monotonic()
 
