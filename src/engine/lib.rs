@@ -8,6 +8,7 @@
 
 pub mod mqtt;
 
+pub mod budget;
 pub mod domain;
 pub mod input;
 pub mod message_properties;

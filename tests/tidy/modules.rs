@@ -9,7 +9,7 @@ use crate::tokens::Path;
 /// (`run` is the edge of the program and `main` the binary's entry; both count as above all.)
 const RANKS: [(usize, &[&str]); 12] = [
     (0, &["background", "console", "mqtt", "thresholds", "tls"]),
-    (1, &["domain", "input", "message_properties"]),
+    (1, &["budget", "domain", "input", "message_properties"]),
     (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
     (3, &["logging", "store"]),
     (4, &["actors"]),

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
 use rookery_engine::actors::shard::read_budget::ReadBudget;
+use rookery_engine::budget::MemoryAllowance;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
@@ -125,6 +126,11 @@ impl SharingMonitor {
             *self.memory.lock() = memory;
             self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
             budget.renew(memory, self.environment.catalog.bytes_held_by_snapshot());
+            self.environment.budget().renew(MemoryAllowance {
+                credit_bytes: memory.read_budget_bytes(),
+                measure_after_bytes: memory.read_budget_bytes() / 2,
+                held_bytes_max: memory.held_bytes_max(),
+            });
             self.environment.dispatcher.fit_routes_into(memory);
             for shard in self.environment.shards.iter() {
                 shard.control(Control::Memory(memory, Arc::clone(&budget)));

@@ -25,6 +25,7 @@ use crate::actors::shard::Shards;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
 use crate::actors::store_pacing::StorePacing;
+use crate::budget::MemoryBudget;
 use crate::domain::catalog::BackfillSettings;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
@@ -221,6 +222,11 @@ impl Environment {
             client_traces: ClientTraces::default(),
             ids: MessageIdGenerator::default(),
         }
+    }
+
+    /// The node's memory budget.
+    pub fn budget(&self) -> &Arc<MemoryBudget> {
+        &self.shards[0].budget
     }
 
     /// Frees the actors and spaces of deleted registries and brokers, and with them their metrics. Called periodically,

@@ -87,6 +87,11 @@ impl MemoryUse {
         }
     }
 
+    /// How much memory password hashes, API calls and other short work may hold together.
+    pub fn held_bytes_max(self) -> u64 {
+        self.percent_of_limit(READS_PERCENT).saturating_sub(self.used_bytes) / COPIES_PER_READ
+    }
+
     /// How many persistent sessions may be connected although the node accepts no new connections.
     pub fn resumed_sessions_max(self) -> u64 {
         let free_bytes = self.limit_bytes.saturating_sub(self.used_bytes);

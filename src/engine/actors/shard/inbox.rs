@@ -24,6 +24,7 @@ use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
 use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
+use crate::budget::MemoryBudget;
 use crate::domain::catalog::{Catalog, WillFate};
 use crate::domain::device_command::Handover;
 use crate::domain::memory::MemoryUse;
@@ -321,6 +322,8 @@ pub struct ShardHandle {
     /// Whether the shard needs to know what other nodes have acknowledged.
     waits_for_nodes: AtomicBool,
     pub counters: ShardCounters,
+    /// The node's memory budget.
+    pub budget: Arc<MemoryBudget>,
     /// The size of the shard's route cache at the last [`Control::RouteLimits`].
     pub route_bytes: Counter,
     /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
@@ -330,6 +333,10 @@ pub struct ShardHandle {
 }
 
 impl ShardHandle {
+    pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
+        Self { budget: Arc::clone(budget), ..Self::default() }
+    }
+
     /// Hands over a batch from shard `from`, or gives it back if the inbox is full; `from` is then notified by
     /// [`Control::Uncongested`] when to try again.
     ///

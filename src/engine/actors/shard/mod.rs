@@ -108,9 +108,10 @@ pub fn current() -> Rc<RefCell<ShardState>> {
     SHARD.with(|shard| Rc::clone(shard.get().expect("connections live on shard threads only")))
 }
 
-/// Makes `count` shards.
+/// Makes `count` shards that share one memory budget.
 pub fn shards(count: u16) -> Shards {
-    (0..count).map(|_| Arc::new(ShardHandle::default())).collect()
+    let budget = Arc::default();
+    (0..count).map(|_| Arc::new(ShardHandle::new(&budget))).collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,174 @@
+//! The node's one memory budget. See "Memory budget" in `src/engine/DESIGN.md`.
+//!
+//! Only measured memory decides how much work may start. Each measurement renews the *credit*, which work spends by
+//! estimates and never gets back, so errors do not accumulate. Work that needs much memory for a short time takes a
+//! [`MemoryHold`] instead.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use tokio::sync::Notify;
+
+/// What a measurement allows until the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryAllowance {
+    /// The bytes that may be spent.
+    pub credit_bytes: u64,
+    /// The next measurement is due once this many bytes are spent.
+    pub measure_after_bytes: u64,
+    /// The total of all [`MemoryHold`]s.
+    pub held_bytes_max: u64,
+}
+
+/// The budget that all threads share. It is unlimited before the first measurement.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    credit: AtomicI64,
+    /// A charge that takes the credit down to this level requests a measurement.
+    measure_at: AtomicI64,
+    measurement_due: Notify,
+    held: AtomicU64,
+    held_max: AtomicU64,
+    /// Notified when a hold has ended, or the limit of holds may have risen.
+    room_to_hold: Notify,
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self {
+            credit: AtomicI64::new(i64::MAX),
+            measure_at: AtomicI64::new(0),
+            measurement_due: Notify::new(),
+            held: AtomicU64::new(0),
+            held_max: AtomicU64::new(u64::MAX),
+            room_to_hold: Notify::new(),
+        }
+    }
+}
+
+fn signed(bytes: impl TryInto<i64>) -> i64 {
+    bytes.try_into().unwrap_or(i64::MAX)
+}
+
+impl MemoryBudget {
+    /// Replaces the budget after a measurement.
+    pub fn renew(&self, allowance: MemoryAllowance) {
+        let credit = signed(allowance.credit_bytes);
+        self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
+        self.credit.store(credit, Ordering::Relaxed);
+        self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
+        self.room_to_hold.notify_waiters();
+    }
+
+    /// The total of all [`MemoryHold`]s.
+    pub fn held_bytes(&self) -> u64 {
+        self.held.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that may still be spent; 0 if the credit is overdrawn.
+    pub fn credit(&self) -> usize {
+        usize::try_from(self.credit.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// Spends credit, even if there is none left.
+    pub fn charge(&self, bytes: usize) {
+        let bytes = signed(bytes);
+        let before = self.credit.fetch_sub(bytes, Ordering::Relaxed);
+        if (1..=bytes).contains(&before.saturating_sub(self.measure_at.load(Ordering::Relaxed))) {
+            self.request_measurement();
+        }
+    }
+
+    /// Asks for an early measurement, because work is waiting for one.
+    pub fn request_measurement(&self) {
+        self.measurement_due.notify_one();
+    }
+
+    /// Completes when an early measurement is requested.
+    pub async fn until_measurement_due(&self) {
+        self.measurement_due.notified().await;
+    }
+
+    /// Holds memory whether or not it fits. Each kind of work has one runner that never waits.
+    pub fn hold(self: &Arc<Self>, bytes: u64) -> MemoryHold {
+        self.held.fetch_add(bytes, Ordering::Relaxed);
+        MemoryHold { budget: Arc::clone(self), bytes }
+    }
+
+    /// Holds memory if it fits beside the other holds.
+    pub fn try_hold(self: &Arc<Self>, bytes: u64) -> Option<MemoryHold> {
+        let max = self.held_max.load(Ordering::Relaxed);
+        let fitting = |held: u64| held.checked_add(bytes).filter(|total| *total <= max);
+        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
+        Some(MemoryHold { budget: Arc::clone(self), bytes })
+    }
+
+    /// Holds memory as soon as it fits. Every waiter wakes up when a hold ends, so callers should queue before this.
+    pub async fn hold_when_room(self: &Arc<Self>, bytes: u64) -> MemoryHold {
+        loop {
+            let mut room = pin!(self.room_to_hold.notified());
+            room.as_mut().enable();
+            if let Some(hold) = self.try_hold(bytes) {
+                return hold;
+            }
+            room.await;
+        }
+    }
+}
+
+/// Memory that running work needs. Never keep a hold while waiting for a client, a target or a message.
+#[derive(Debug)]
+pub struct MemoryHold {
+    budget: Arc<MemoryBudget>,
+    bytes: u64,
+}
+
+impl Drop for MemoryHold {
+    fn drop(&mut self) {
+        self.budget.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        // The allocator may keep the pages, which only a measurement shows.
+        self.budget.charge(usize::try_from(self.bytes).unwrap_or(usize::MAX) / 4);
+        self.budget.room_to_hold.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    fn budget(credit_bytes: u64, measure_after_bytes: u64) -> Arc<MemoryBudget> {
+        let budget = Arc::new(MemoryBudget::default());
+        budget.renew(MemoryAllowance { credit_bytes, measure_after_bytes, held_bytes_max: 100 });
+        budget
+    }
+
+    #[test]
+    fn a_measurement_is_requested_once_and_also_without_credit() {
+        for (credit, left) in [(1000, 500), (0, 0)] {
+            let budget = budget(credit, 500);
+            budget.charge(499);
+            assert!(budget.until_measurement_due().now_or_never().is_none());
+            budget.charge(1);
+            assert!(budget.until_measurement_due().now_or_never().is_some());
+            assert_eq!(budget.credit(), left);
+            budget.charge(5000);
+            assert!(budget.until_measurement_due().now_or_never().is_none());
+        }
+    }
+
+    #[test]
+    fn holds_wait_for_each_other_but_not_for_credit() {
+        let budget = budget(0, 1);
+        let first = budget.try_hold(60).unwrap();
+        let mut second = pin!(budget.hold_when_room(60));
+        assert!(second.as_mut().now_or_never().is_none());
+        let runner = budget.hold(500);
+        drop(first);
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(runner);
+        assert!(second.now_or_never().is_some());
+    }
+}
