@@ -5,6 +5,7 @@
 
 mod cases;
 mod circles;
+mod format_gates;
 mod manual;
 mod modules;
 mod repository;
