@@ -24,6 +24,12 @@ class Variant:
     registry: bool = False
     # Three nodes, which the clients use in turn.
     cluster: bool = False
+    # Clients connect with TLS.
+    tls: bool = False
+    # Another tenant reports states meanwhile. Its CPU time is included.
+    neighbor: bool = False
+    # Each fsync takes 20 ms.
+    slow: bool = False
 
     @classmethod
     def parse(cls, text: str) -> "Variant":
@@ -36,6 +42,8 @@ class Variant:
 class Broker:
     servers: list[Any]
     ports: list[int]
+    # The listeners of a run's clients.
+    client_ports: list[int]
 
     def cpu_s(self) -> float:
         return sum(server.cpu_s() for server in self.servers)
@@ -47,21 +55,33 @@ class Broker:
 
 
 class Mosquitto(Broker):
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: Stage, variant: Variant) -> None:
         port, passwords = stage.port(), stage.file("passwords", f"{USERNAME}:{PASSWORD}\n")
         succeed(installed("mosquitto_passwd", "mosquitto"), "-U", passwords)
         # Rookery also disables Nagle's algorithm, and queues more than Mosquitto's 1,000 messages.
         lines = ["user root", "set_tcp_nodelay true", "max_queued_messages 0", "connection_messages false"]
-        lines += [f"password_file {passwords}", f"listener {port} {HOST}", ""]
-        command = [installed("mosquitto", "mosquitto"), "-c", stage.file("mosquitto.conf", "\n".join(lines))]
+        lines += [f"password_file {passwords}", f"listener {port} {HOST}"]
+        if variant.tls:
+            _, certificate, key = stage.certificate()
+            lines += [f"certfile {certificate}", f"keyfile {key}"]
+        command = [installed("mosquitto", "mosquitto"), "-c", stage.file("mosquitto.conf", "\n".join([*lines, ""]))]
         self.servers, self.ports = [Server(stage, "mosquitto", command)], [port]
+        self.client_ports = self.ports
         self.servers[0].start()
         self.servers[0].wait_until(lambda: listens(port))
 
 
 class Rookery(Broker):
-    def __init__(self, stage: Stage, variant: Variant, *, long_lease: bool = True) -> None:
-        settings = {"ROOKERY_NODE__MEMORY_BYTES_MAX": f"{MEMORY_LIMIT_MIB} MiB"}
+    def __init__(
+        self,
+        stage: Stage,
+        variant: Variant,
+        *,
+        long_lease: bool = True,
+        limit_mib: int = MEMORY_LIMIT_MIB,
+        settings: dict[str, str] | None = None,
+    ) -> None:
+        settings = (settings or {}) | {"ROOKERY_NODE__MEMORY_BYTES_MAX": f"{limit_mib} MiB"}
         # All clients share one username.
         settings["ROOKERY_QUOTAS__RETAINED_TOPICS_PER_DEVICE_MAX"] = "100000"
         self.stage = stage
@@ -70,6 +90,7 @@ class Rookery(Broker):
         else:
             self.servers = [Node(stage, settings=settings).up()]
         self.ports = [node.ports["mqtt"] for node in self.servers]
+        self.client_ports = [node.ports["mqtts"] for node in self.servers] if variant.tls else self.ports
         self.login = {"id": USERNAME, "name": USERNAME, "passwords": {"main": stage.secret(PASSWORD)}}
         if variant.registry:
             self.apply_registry()

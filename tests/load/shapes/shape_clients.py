@@ -4,6 +4,7 @@ import collections
 import contextlib
 import select
 import socket
+import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -17,8 +18,14 @@ UNSUBSCRIBE, UNSUBACK = 0xA2, 0xB0
 NO_LOCAL, RETAIN_AS_PUBLISHED = 4, 8
 SESSION_EXPIRY = b"\x11" + (3600).to_bytes(4)
 FILTERS_PER_PACKET, CONCURRENT_LOGINS = 500, 100
+# A run fails if no packet arrives for this long.
 STEP_MAX_S = 60
 SAMPLE_INTERVAL_S = 0.02
+RETRY_ERRORS = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+# The brokers run on loopback, with certificates that were made for the run.
+TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+TLS.check_hostname, TLS.verify_mode = False, ssl.CERT_NONE
 
 
 class ShapeError(Exception):
@@ -30,7 +37,10 @@ class Client:
         self.run, self.client_id, self.version, self.last_id = run, client_id, version, 0
         self.input, self.output, self.is_blocked = b"", bytearray(), False
         self.on_message: Callable[[bytes], None] | None = None
+        self.seen, self.is_stalled = collections.Counter[int](), False
         self.socket = raw_mqtt.Connection(HOST, port, STEP_MAX_S).socket
+        if run.variant.tls:
+            self.socket = TLS.wrap_socket(self.socket)
         self.socket.setblocking(False)
         run.clients[self.socket.fileno()] = self
         run.poll.register(self.socket, select.EPOLLIN)
@@ -79,16 +89,19 @@ class Client:
     def send(self, data: bytes = b"") -> None:
         self.output += data
         # The next read reports a lost connection.
-        with contextlib.suppress(BlockingIOError, ConnectionError):
+        with contextlib.suppress(*RETRY_ERRORS, ConnectionError, ssl.SSLEOFError):
             del self.output[: self.socket.send(self.output)]
-        if self.is_blocked != bool(self.output):
+        if self.is_blocked != bool(self.output) and not self.is_stalled:
             self.is_blocked = bool(self.output)
             self.run.poll.modify(self.socket, select.EPOLLIN | (select.EPOLLOUT if self.output else 0))
 
     def read(self) -> None:
-        received = b""
-        with contextlib.suppress(ConnectionError):
+        try:
             received = self.socket.recv(1 << 16)
+        except RETRY_ERRORS:
+            return
+        except (ConnectionError, ssl.SSLEOFError):
+            received = b""
         if not received:
             raise ShapeError(f"client {self.client_id} was disconnected")
         data, start, answers = self.input + received, 0, []
@@ -101,6 +114,7 @@ class Client:
 
     def answer(self, first_byte: int, body: bytes) -> bytes:
         self.run.seen[first_byte & 0xF0] += 1
+        self.seen[first_byte & 0xF0] += 1
         if first_byte & 0xF0 == PUBLISH:
             if self.on_message:
                 self.on_message(body)
@@ -125,6 +139,7 @@ class Client:
         """Stops reading."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         self.run.poll.unregister(self.socket)
+        self.is_stalled = True
 
 
 class Run:
@@ -147,9 +162,11 @@ class Run:
             self.peak_mib, self.sampled_at = max(self.peak_mib, self.broker.memory_mib()), time.monotonic()
 
     def until(self, is_done: Callable[[], bool], progress: Callable[[], str]) -> None:
-        deadline = time.monotonic() + STEP_MAX_S
+        deadline, seen = 0.0, -1
         while not is_done():
-            if time.monotonic() > deadline:
+            if seen != (seen := self.seen.total()):
+                deadline = time.monotonic() + STEP_MAX_S
+            elif time.monotonic() > deadline:
                 raise ShapeError(f"timed out after {progress()}")
             self.pump()
 
@@ -168,7 +185,7 @@ class Run:
         for start in range(0, count, CONCURRENT_LOGINS):
             for _ in range(min(CONCURRENT_LOGINS, count - start)):
                 self.opened += 1
-                port = self.broker.ports[self.opened % len(self.broker.ports)]
+                port = self.broker.client_ports[self.opened % len(self.broker.client_ports)]
                 clients.append(Client(self, client_id or f"c{self.opened}", port, **options))
             self.expect(CONNACK, len(clients) - start)
         return clients

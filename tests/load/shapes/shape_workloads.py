@@ -122,6 +122,20 @@ def fan_out(run: Run, size: int) -> None:
     measure_publishing(run, ["all"] * (20_000 // size), size, batch=1)
 
 
+@shape("delivery", 1000, each_qos=True)
+def broadcast_large(run: Run, size: int, qos: int) -> None:
+    """One message of 200 kB for N clients."""
+    run.subscribers(size, lambda _: ["all"], qos)
+    measure_publishing(run, ["all"], size, payload=bytes(200_000), qos=qos)
+
+
+@shape("delivery", 1000, each_qos=True)
+def broadcast_burst(run: Run, size: int, qos: int) -> None:
+    """500 messages of 100 bytes at once for N clients."""
+    run.subscribers(size, lambda _: ["jobs/#"], qos)
+    measure_publishing(run, jobs(500), size, batch=500, payload=bytes(100), qos=qos)
+
+
 @shape("delivery", 20)
 def job_topics(run: Run, size: int) -> None:
     """N clients subscribe to one filter, and each message has a new topic."""

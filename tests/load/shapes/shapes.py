@@ -16,14 +16,18 @@ import signal
 import statistics
 import sys
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness/python"))
+sys.path.extend(str(pathlib.Path(__file__).resolve().parents[2] / it) for it in ("harness/python", "load/fleet"))
 
+from fleet_latency import Delays
 from shape_brokers import MEMORY_LIMIT_MIB, Mosquitto, Rookery, Variant
 from shape_clients import Run, ShapeError
+from shape_neighbor import Neighbor, neighbor
 from shape_workloads import SHAPES, Shape
 from stage import Stage
 
 GROWTH_MAX = 2
+NEIGHBOR_WAIT_MAX_S = 2
+SLOW_FSYNC_MS = 20
 VARIANTS = ("plain", "options", "registry+options", "persistent+options", "cluster+options")
 HEADER = f"{'shape':24}{'variant':28}{'N':>6} {'per':13}{'Rookery N':>10}{'10 N':>9}{'Mosquitto N':>13}{'10 N':>9}  MiB"
 
@@ -33,29 +37,39 @@ class Result:
     cpu_us: float = math.nan
     peak_mib: float = 0
     error: str = ""
+    neighbor_s: float = 0
 
 
 def run_once(program: pathlib.Path | None, shape: Shape, variant: Variant, size: int) -> Result:
     """Runs Mosquitto if `program` is `None`."""
     with Stage(program) as stage:
-        broker = Rookery(stage, variant) if program else Mosquitto(stage)
-        with contextlib.closing(Run(broker, variant)) as run:
+        delays = Delays(stage) if program and variant.slow else None
+        broker = Rookery(stage, variant) if program else Mosquitto(stage, variant)
+        if delays:
+            delays.set(SLOW_FSYNC_MS, 0)
+        beside = neighbor(broker) if isinstance(broker, Rookery) and variant.neighbor else contextlib.nullcontext(Neighbor())
+        with beside as other, contextlib.closing(Run(broker, variant)) as run:
             try:
                 shape.workload(run, size)
             except ShapeError as error:
                 return Result(peak_mib=run.peak_mib, error=f"{type(broker).__name__} at {size}: {error}")
-            return Result(run.cpu_us, run.peak_mib)
+        return Result(run.cpu_us, run.peak_mib, other.error, other.longest_s)
 
 
 def measure(program: pathlib.Path, shape: Shape, variant: Variant, size: int, repeats: int) -> list[Result]:
     """The medians of alternating runs, for Rookery and for Mosquitto."""
-    has_equivalent = not (variant.cluster or shape.needs_registry)
+    has_equivalent = not (variant.cluster or variant.neighbor or shape.needs_registry)
     pairs = [
         (run_once(program, shape, variant, size), run_once(None, shape, variant, size) if has_equivalent else Result())
         for _ in range(repeats)
     ]
     return [
-        Result(statistics.median(it.cpu_us for it in runs), max(it.peak_mib for it in runs), max(it.error for it in runs))
+        Result(
+            statistics.median(it.cpu_us for it in runs),
+            max(it.peak_mib for it in runs),
+            max(it.error for it in runs),
+            max(it.neighbor_s for it in runs),
+        )
         for runs in zip(*pairs)
     ]
 
@@ -66,12 +80,14 @@ def print_row(program: pathlib.Path, name: str, variant: Variant, repeats: int) 
     own, other = zip(*(measure(program, shape, variant, size, repeats) for size in (shape.size, 10 * shape.size)))
     is_logged, peak_mib = shape.is_logged or variant.persistent, max(it.peak_mib for it in own)
     checks = {
-        "CLIFF": own[1].cpu_us > GROWTH_MAX * own[0].cpu_us,
+        "CLIFF": not variant.neighbor and own[1].cpu_us > GROWTH_MAX * own[0].cpu_us,
         "SLOWER": not is_logged and any(a.cpu_us > b.cpu_us for a, b in zip(own, other)),
         "MEMORY": peak_mib > MEMORY_LIMIT_MIB,
+        "NEIGHBOR": any(it.neighbor_s > NEIGHBOR_WAIT_MAX_S for it in own),
         "FAILED": any(it.error for it in own),
     }
     notes = ["fsync"] * is_logged + [text for text, is_missed in checks.items() if is_missed]
+    notes += [f"neighbor {max(it.neighbor_s for it in own):.2f} s"] * variant.neighbor
     notes += [it.error for it in own + other if it.error]
     costs = "".join(f"{it.cpu_us:{width}.2f}".replace("nan", "  -") for it, width in zip(own + other, (10, 9, 13, 9)))
     print(f"{name:24}{variant!s:28}{shape.size:6} {shape.unit:13}{costs}{peak_mib:5.0f}", *notes, flush=True)
@@ -88,7 +104,8 @@ def main() -> None:
         nargs="+",
         type=Variant.parse,
         default=[Variant.parse(it) for it in VARIANTS],
-        help=f"plain, or any of options, persistent, registry and cluster, joined by +\ndefault: {' '.join(VARIANTS)}",
+        help="plain, or any of options, persistent, registry, cluster, tls, neighbor and slow, joined by +\n"
+        f"default: {' '.join(VARIANTS)}",
     )
     parser.add_argument("--repeats", type=int, default=1, choices=range(1, 10), metavar="COUNT")
     options = parser.parse_args()
