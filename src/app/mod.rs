@@ -59,6 +59,7 @@ use rookery_engine::actors::shard::wheel::TICK_MS;
 use rookery_engine::actors::shard::{self, OutboxLimits, Shards};
 use rookery_engine::actors::space_actor::SubscriptionSettings;
 use rookery_engine::actors::space_actor::activity;
+use rookery_engine::domain::memory::SOCKET_BUFFER_BYTES;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::net::tls::TlsSetupError;
@@ -409,7 +410,17 @@ fn watch(
     service.spawn(task::essential("fence", fencing).boxed());
     let confirming = fence::confirm_removal(environment.lease.clone(), environment.shards.clone());
     service.spawn(task::optional("removal confirmation", confirming).boxed());
-    service.spawn(task::essential("memory", Arc::clone(&conditions.sharing).watch_memory()).boxed());
+    service.spawn(
+        task::essential(
+            "memory",
+            monitor::memory::watch(
+                Arc::clone(&conditions.sharing),
+                Arc::clone(environment),
+                config.limits.outboxes_bytes_max as u64,
+            ),
+        )
+        .boxed(),
+    );
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
     let trimming = monitor::history_trimming::run(Arc::clone(store), Arc::clone(&conditions.sharing));
     service.spawn(task::optional("history trimming", trimming).boxed());
@@ -452,7 +463,7 @@ fn learn_own_node(own_node: OwnNode, mut status: watch::Receiver<NodeStatus>, se
 }
 
 fn start_arbiters(shards: &Shards, limits: &Limits, forwarding: &Arc<Forwarding>) -> Vec<Arbiter> {
-    let outbox_limits = outbox_limits(limits, shards.len());
+    let outbox_limits = outbox_limits(limits);
     (0..u16::try_from(shards.len()).unwrap_or(u16::MAX))
         .map(|number| {
             let arbiter = Arbiter::new();
@@ -465,24 +476,20 @@ fn start_arbiters(shards: &Shards, limits: &Limits, forwarding: &Arc<Forwarding>
         .collect()
 }
 
-fn outbox_limits(limits: &Limits, shards: usize) -> OutboxLimits {
+fn outbox_limits(limits: &Limits) -> OutboxLimits {
     let redelivery_ticks = limits.redelivery_interval().as_millis() / u128::from(TICK_MS);
     OutboxLimits {
-        plain_bytes_max: limits.outbox_bytes_max,
+        // The setting does not include the kernel's buffer, whose contents wait in the outbox instead.
+        plain_bytes_max: limits.outbox_bytes_max + SOCKET_BUFFER_BYTES,
         window: WindowLimits {
             in_flight_messages_max: u16::try_from(limits.in_flight_messages_max).unwrap_or(u16::MAX),
             messages_max: limits.queue_messages_max,
             bytes_max: limits.queue_bytes_max,
         },
-        shard_bytes_max: limits.outboxes_bytes_max / shards.max(1),
-        overloaded_bytes_max: OVERLOADED_BYTES_MAX.min(limits.outbox_bytes_max),
         redelivery_ticks: u32::try_from(redelivery_ticks).unwrap_or(u32::MAX),
         qos2_in_flight_messages_max: limits.qos2_in_flight_messages_max,
     }
 }
-
-/// The outbox limit per connection while the node's outboxes together exceed their limit.
-const OVERLOADED_BYTES_MAX: usize = 64 * 1024;
 
 fn connection_settings(limits: &Limits, partitions: u16) -> ConnectionSettings {
     ConnectionSettings {

@@ -68,8 +68,8 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
              limits.backend_subscriptions_max.",
         ),
         Refusal::SlowSubscriberLimit => (
-            "недоставленные сообщения клиента превысили limits.queue_messages_max, limits.queue_bytes_max \
-             или память узла",
+            "недоставленные сообщения клиента превысили limits.queue_messages_max, limits.queue_bytes_max, \
+             limits.outboxes_bytes_max или память узла",
             "Ускорьте чтение и подтверждение сообщений или увеличьте limits.queue_messages_max и \
              limits.queue_bytes_max.",
         ),

@@ -2,7 +2,7 @@
 //!
 //! Only measured memory decides how much work may start. Each measurement renews the *credit*, which work spends by
 //! estimates and never gets back, so errors do not accumulate. Work that needs much memory for a short time takes a
-//! [`MemoryHold`] instead.
+//! [`MemoryHold`] instead, and work that allocates only after a later measurement keeps a [`MemoryPromise`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,6 +29,7 @@ pub struct MemoryBudget {
     measure_at: AtomicI64,
     measurement_due: Notify,
     held: AtomicU64,
+    promised: AtomicU64,
     held_max: AtomicU64,
     /// Notified when a hold has ended, or the limit of holds may have risen.
     room_to_hold: Notify,
@@ -41,6 +42,7 @@ impl Default for MemoryBudget {
             measure_at: AtomicI64::new(0),
             measurement_due: Notify::new(),
             held: AtomicU64::new(0),
+            promised: AtomicU64::new(0),
             held_max: AtomicU64::new(u64::MAX),
             room_to_hold: Notify::new(),
         }
@@ -90,6 +92,17 @@ impl MemoryBudget {
         self.measurement_due.notified().await;
     }
 
+    /// Keeps `bytes` that were already charged out of later credits too, until they are allocated.
+    pub fn promise(self: &Arc<Self>, bytes: usize) -> MemoryPromise {
+        self.promised.fetch_add(bytes as u64, Ordering::Relaxed);
+        MemoryPromise { budget: Arc::clone(self), bytes: bytes as u64 }
+    }
+
+    /// The total of all [`MemoryPromise`]s.
+    pub fn promised_bytes(&self) -> u64 {
+        self.promised.load(Ordering::Relaxed)
+    }
+
     /// Holds memory whether or not it fits. Each kind of work has one runner that never waits.
     pub fn hold(self: &Arc<Self>, bytes: u64) -> MemoryHold {
         self.held.fetch_add(bytes, Ordering::Relaxed);
@@ -130,6 +143,19 @@ impl Drop for MemoryHold {
         // The allocator may keep the pages, which only a measurement shows.
         self.budget.charge(usize::try_from(self.bytes).unwrap_or(usize::MAX) / 4);
         self.budget.room_to_hold.notify_waiters();
+    }
+}
+
+/// Memory that work is about to allocate. Drop this once a measurement would see that memory.
+#[derive(Debug)]
+pub struct MemoryPromise {
+    budget: Arc<MemoryBudget>,
+    bytes: u64,
+}
+
+impl Drop for MemoryPromise {
+    fn drop(&mut self) {
+        self.budget.promised.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

@@ -333,6 +333,14 @@ cases!(sharing {
     three_nodes
 });
 
+cases!(budget {
+    full_catalog_passes_messages_and_deletions,
+    waiting_publisher_pings_leaves_and_returns,
+    states_and_queues_wait_but_are_complete,
+    random_pressure,
+    long_random_pressure,
+});
+
 cases!(memory { replacements_and_retained_messages, burst_beside_stalled_senders });
 
 cases!(tracing {

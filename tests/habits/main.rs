@@ -2,13 +2,15 @@
 //!
 //! The [`differential`] test compares Rookery with Mosquitto on generated scripts. [`impatient`] and [`waking`] have
 //! single cases. All use a [`connection`] that sends and reads exactly what the test says. [`quiet_closes`] checks
-//! which disconnects wait for the next log entry, and [`bursts`] the backpressure for stored messages.
+//! which disconnects wait for the next log entry, and [`bursts`] and [`remainders`] the backpressure for stored
+//! messages.
 
 mod bursts;
 mod connection;
 mod differential;
 mod impatient;
 mod quiet_closes;
+mod remainders;
 mod waking;
 
 use rookery_harness::{

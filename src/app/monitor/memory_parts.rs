@@ -25,9 +25,10 @@ pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> 
 
     for shard in environment.shards.iter() {
         parts.add(MemoryPart::Connections, shard.counters.connections_open.get() * IDLE_CONNECTION_BYTES);
-        parts.add(MemoryPart::Connections, shard.counters.outbox_bytes.get());
+        parts.add(MemoryPart::Connections, shard.buffered_bytes.get());
     }
     parts.add(MemoryPart::Connections, open_tls_streams() * TLS_BYTES);
+    parts.add(MemoryPart::Connections, environment.read_ahead.bytes() as u64);
 
     let storage = &environment.queues.metrics().storage;
     parts.add(MemoryPart::Queues, storage.unsaved_bytes.load(Ordering::Relaxed));

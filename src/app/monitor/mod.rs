@@ -1,11 +1,12 @@
 //! Self-monitoring: whether the node is serving, its disk, its resource usage and its cluster membership.
-//! [`sharing`] turns measurements of memory and queues into limits. [`memory_parts`] estimates what the memory holds,
-//! and [`history_trimming`] frees some of it.
+//! [`memory`] renews the memory budget, and [`sharing`] turns measurements of memory and queues into fair shares.
+//! [`memory_parts`] estimates what the memory holds, and [`history_trimming`] frees some of it.
 
 pub mod balancers;
 pub mod disk;
 pub mod foreign_cluster;
 pub mod history_trimming;
+pub mod memory;
 mod memory_parts;
 pub mod problems;
 pub mod replica_sync;

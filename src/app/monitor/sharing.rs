@@ -10,10 +10,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
-use rookery_engine::actors::shard::Control;
-use rookery_engine::actors::shard::read_budget::ReadBudget;
-use rookery_engine::budget::MemoryAllowance;
-use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
@@ -25,18 +21,14 @@ use rookery_outputs::definition::local::LocalTargetKind;
 use rookery_proto::rookery::admin::v1::MemoryPartUsage;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 use tokio::task::{JoinError, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::memory_parts;
-use crate::api::usage::{ResourceUsage, largest_memory_part, memory_of};
+use crate::api::usage::{ResourceUsage, memory_of};
 use crate::app::questions::ask_node;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// The assumed worst-case growth rate. Memory is measured again before it could run low at this rate, but no more often
-/// than [`MEASURE_INTERVAL_MIN`].
-const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
-const MEASURE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// A smaller disk reserve would have no effect, and is ignored.
 const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
@@ -116,44 +108,17 @@ impl SharingMonitor {
         Arc::clone(&self.reports.lock())
     }
 
-    /// Keeps the memory guard and the shards informed for as long as the node runs.
-    pub async fn watch_memory(self: Arc<Self>) -> Result<(), JoinError> {
-        let configured = self.configured_memory_bytes;
-        let budget = Arc::new(ReadBudget::default());
-        let mut has_warned = false;
-        loop {
-            let memory = spawn_blocking(move || measure_after_purge(configured)).await?;
-            *self.memory.lock() = memory;
-            self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
-            budget.renew(memory, self.environment.catalog.bytes_held_by_snapshot());
-            self.environment.budget().renew(MemoryAllowance {
-                credit_bytes: memory.read_budget_bytes(),
-                measure_after_bytes: memory.read_budget_bytes() / 2,
-                held_bytes_max: memory.held_bytes_max(),
-            });
-            self.environment.dispatcher.fit_routes_into(memory);
-            for shard in self.environment.shards.iter() {
-                shard.control(Control::Memory(memory, Arc::clone(&budget)));
-            }
-            if memory.is_low() && !has_warned {
-                has_warned = true;
-                let used = rounded_bytes(memory.used_bytes);
-                tracing::warn!(
-                    used,
-                    limit = rounded_bytes(memory.limit_bytes),
-                    largest = largest_memory_part(&self.report()),
-                    "memory is low; applying backpressure"
-                );
-            } else if has_warned && memory.room_for_buffers() > memory.reserve_bytes_max() {
-                // The margin keeps a node near the threshold from flooding the log.
-                has_warned = false;
-                tracing::info!(used = rounded_bytes(memory.used_bytes), "memory is no longer low");
-            }
-            let until_low = Duration::from_millis(memory.room_for_buffers() / GROWTH_BYTES_PER_MS);
-            sleep(MEASURE_INTERVAL_MIN).await;
-            let rest = until_low.min(POLL_INTERVAL).saturating_sub(MEASURE_INTERVAL_MIN);
-            let _has_elapsed = timeout(rest, budget.until_exhausted()).await;
+    /// Measures the node's memory, and informs the memory guard. This call blocks.
+    pub(super) fn measure_memory(&self, needs_purge: impl FnOnce(MemoryUse) -> bool) -> MemoryUse {
+        let mut memory = memory::measure(self.configured_memory_bytes);
+        if needs_purge(memory) {
+            // The allocator holds freed pages for about a second, so a burst can look like a shortage.
+            mimalloc::collect(true);
+            memory = memory::measure(self.configured_memory_bytes);
         }
+        *self.memory.lock() = memory;
+        self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
+        memory
     }
 
     /// Keeps the limits of every registry and broker current for as long as the node runs.
@@ -265,16 +230,4 @@ fn sum_by_space(amounts: impl Iterator<Item = (SpaceId, u64)>) -> HashMap<SpaceI
         *sums.entry(space).or_default() += amount;
     }
     sums
-}
-
-/// Measures the node's memory. The allocator holds freed pages for about a second, so a burst of large messages can
-/// look like a shortage. Those pages are returned once no room for data seems to be left, but no earlier, because
-/// reusing them is cheaper.
-fn measure_after_purge(configured_bytes: Option<u64>) -> MemoryUse {
-    let memory = memory::measure(configured_bytes);
-    if memory.room_for_data() > 0 {
-        return memory;
-    }
-    mimalloc::collect(true);
-    memory::measure(configured_bytes)
 }

@@ -3,6 +3,7 @@
 use crate::actors::refusal::MessageRefusal;
 use crate::domain::connection_event::{Cause, End, Refusal};
 use crate::domain::session::CloseCause;
+use crate::domain::shedding::BacklogLimit;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
@@ -65,10 +66,10 @@ pub enum CloseReason {
         /// The return code of the CONNACK.
         code: u8,
     },
-    /// The subscriber does not keep up with its messages, and its queue is full.
+    /// The subscriber does not keep up with its messages, and has reached this limit.
     #[error("too many undelivered messages")]
-    SlowSubscriber,
-    /// The node is low on memory, and a large packet is still incomplete or cannot be handled yet.
+    SlowSubscriber(BacklogLimit),
+    /// The node is low on memory, and the client fails to complete a large packet.
     #[error("the node is too low on memory to keep buffering a large packet from the client")]
     NoMemoryForPacket,
     /// The client never acknowledged a queued message, and that message's packet identifier is needed again.
@@ -129,7 +130,7 @@ impl CloseReason {
             Self::KeepAliveTimeout => Reason::KeepAliveTimeout,
             Self::TakenOver => Reason::SessionTakenOver,
             Self::TokenExpired => Reason::MaximumConnectTime,
-            Self::SlowSubscriber | Self::NoMemoryForPacket | Self::AcknowledgementSkipped => {
+            Self::SlowSubscriber(_) | Self::NoMemoryForPacket | Self::AcknowledgementSkipped => {
                 Reason::QuotaExceeded
             }
             Self::ShuttingDown | Self::NodeGone | Self::Fenced | Self::Behind => Reason::ServerShuttingDown,
@@ -161,7 +162,7 @@ impl CloseReason {
             Self::TakenOver => End::TakenOver,
             Self::CredentialsRevoked => End::AccessWithdrawn,
             Self::TokenExpired => End::TokenExpired,
-            Self::SlowSubscriber => End::SlowSubscriber,
+            Self::SlowSubscriber(_) => End::SlowSubscriber,
             Self::ShuttingDown => End::NodeStopped,
             Self::NodeGone | Self::Fenced | Self::Behind => End::NodeLost,
             Self::Kicked => End::Kicked,
@@ -176,7 +177,7 @@ impl CloseReason {
     pub fn limit(&self) -> Option<Refusal> {
         match self {
             Self::MessageTooLarge => Some(Refusal::PayloadSizeLimit),
-            Self::SlowSubscriber => Some(Refusal::SlowSubscriberLimit),
+            Self::SlowSubscriber(_) => Some(Refusal::SlowSubscriberLimit),
             Self::NoMemoryForPacket => Some(Refusal::SharedResourceLimit),
             _ => None,
         }
@@ -201,7 +202,7 @@ impl CloseReason {
             Self::StreamEnded
                 | Self::ConnectionLost
                 | Self::TakenOver
-                | Self::SlowSubscriber
+                | Self::SlowSubscriber(_)
                 | Self::ShuttingDown
                 | Self::NotConfirmed
         )

@@ -14,6 +14,8 @@ use crate::actors::forward::Forwarding;
 use crate::actors::mailbox_pacing::MailboxPacing;
 use crate::actors::observer::Observer;
 use crate::actors::queues::NodeDirectory;
+use crate::actors::read_ahead::ReadAheadPool;
+use crate::actors::remainders::Remainders;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::routing::link_routes::LinkCaches;
 use crate::actors::session::authenticator::{Authenticator, LoginRefusal};
@@ -156,6 +158,10 @@ pub struct Environment {
     pub mailbox_pacing: Arc<MailboxPacing>,
     /// Backpressure for publishers of stored messages.
     pub store_pacing: Arc<StorePacing>,
+    /// Limits what is read from paused publishers.
+    pub read_ahead: Arc<ReadAheadPool>,
+    /// The unhandled messages of clients that have left.
+    pub remainders: Arc<Remainders>,
     /// The latency from SUBSCRIBE to SUBACK.
     pub subscribe_times: Histogram,
     /// Writes the connection log.
@@ -217,6 +223,8 @@ impl Environment {
             quota_disconnects: Arc::default(),
             mailbox_pacing: Arc::default(),
             store_pacing: Arc::default(),
+            read_ahead: Arc::default(),
+            remainders: Arc::default(),
             subscribe_times: Histogram::default(),
             event_log,
             client_traces: ClientTraces::default(),

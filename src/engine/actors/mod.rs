@@ -12,7 +12,8 @@
 //! [`publisher`] publishes on behalf of the API. [`refusal`] and [`close`] define why messages are rejected and
 //! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device, and
 //! [`store_pacing`] slows publishers of stored messages down to that of the log.
-//! [`client_trace`] records the packets of selected clients.
+//! Meanwhile, they are [`read_ahead`], and [`remainders`] keeps the order for those that have left.
+//! [`memory_control`] renews the memory budget. [`client_trace`] records the packets of selected clients.
 //!
 //! Invariants:
 //!
@@ -34,8 +35,14 @@ pub mod message;
 pub mod client_trace;
 pub mod forward;
 pub mod mailbox_pacing;
+pub mod remainders;
+
+pub mod read_ahead;
+
 pub mod shard;
 pub mod store_pacing;
+
+pub mod memory_control;
 
 pub mod routing;
 

@@ -114,8 +114,8 @@ fn during_session(refusal: Refusal) -> Option<LimitTexts> {
         ),
         Refusal::SlowSubscriberLimit => (
             "limits.queue_messages_max",
-            "the client's undelivered messages exceeded limits.queue_messages_max, limits.queue_bytes_max \
-             or the node's memory",
+            "the client's undelivered messages exceeded limits.queue_messages_max, limits.queue_bytes_max, \
+             limits.outboxes_bytes_max or the node's memory",
             "Make the client read and acknowledge faster, or raise limits.queue_messages_max and \
              limits.queue_bytes_max.",
         ),

@@ -1,26 +1,35 @@
 //! The thresholds at which a node protects itself from running out of memory. The cheapest remedy comes first.
 
-/// From this usage on, buffers shrink and publishers of large messages are slowed down.
+/// From this usage on, paused publishers are read ahead only a little.
+const READ_AHEAD_PERCENT: u64 = 65;
+/// Credit runs out as the usage approaches this. From here on, stalled clients are shed.
 const BACKPRESSURE_PERCENT: u64 = 75;
 /// From this usage on, stored messages and commands cannot grow.
 const DATA_PERCENT: u64 = 85;
 /// From this usage on, the node accepts no new connections or subscriptions.
 const SESSIONS_PERCENT: u64 = 92;
-/// Large packets are read more and more slowly as the usage approaches this.
-const READS_PERCENT: u64 = 90;
-/// From this usage on, nothing may grow, and connections that buffer a large packet can be closed at once.
+/// From this usage on, small and slow clients can be shed too. Holds run out as the usage approaches this.
+const NEARLY_FULL_PERCENT: u64 = 90;
+/// From this usage on, no stored message may grow.
 const CRITICAL_PERCENT: u64 = 95;
 /// A large message briefly takes this many times its size: in the read buffer, a command, a log entry and its result.
-const COPIES_PER_READ: u64 = 4;
-/// Below the critical usage, this fraction of the limit may always be read between two measurements. Stored data alone
-/// can keep a node above [`READS_PERCENT`], and most large messages take no memory for long.
-const READ_FRACTION_MIN: u64 = 400;
+pub const COPIES_PER_READ: u64 = 4;
+/// Even without credit, the node measures again only after work of this fraction of the limit.
+const UNMEASURED_FRACTION: u64 = 400;
 /// Sessions that resume although memory is low may use this much in total.
 const RESUMED_PERCENT: u64 = 2;
 /// The estimated memory of one connection.
 pub const CONNECTION_BYTES: u64 = 16 * 1024;
-/// A packet or stored message above this size counts against the [read budget](MemoryUse::read_budget_bytes).
+/// A packet above this size is read only with [credit](MemoryUse::credit_bytes).
 pub const LARGE_PACKET_BYTES: usize = 8 * 1024;
+/// Work up to this cost needs no credit. It fits into [`CONNECTION_BYTES`] beside an idle connection.
+pub const SMALL_WORK_BYTES: usize = 10 * 1024;
+/// What one delivery costs in addition to its copied bytes.
+pub const DELIVERY_BYTES: usize = 128;
+/// The kernel accepts no more data for a client once this much is unsent (`TCP_NOTSENT_LOWAT`).
+pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
+/// What the kernel buffers without that limit, by Linux's default of `net.ipv4.tcp_wmem`.
+pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The largest user reaches the thresholds for data and sessions at most this much earlier than small users.
 const RESERVE_PERCENT_MAX: u64 = 10;
 /// A folder with this much data is a cause of a node's low memory, so all other nodes stop that folder's growth too.
@@ -29,13 +38,24 @@ const LARGE_FOLDER_PERCENT: u64 = 10;
 const LARGE_HISTORY_PERCENT: u64 = 10;
 /// Discarding operations aims at this usage, which is below the threshold of the memory alert.
 const RELIEVED_PERCENT: u64 = 65;
-/// Connections may always buffer this much in total, so that healthy subscribers keep working.
-const BUFFERS_PERCENT_MIN: u64 = 3;
+/// This much work may always be under way, because the catalog alone can keep a node short of memory.
+const WORK_PERCENT_MIN: u64 = 3;
 
 /// How many bytes of queued messages may wait for a checkpoint. Twice as many can gather while a checkpoint runs, and
 /// the checkpoint copies them at once, which must fit between the thresholds and the limit.
 pub fn unsaved_queue_bytes_max(limit_bytes: u64) -> u64 {
     limit_bytes / 32
+}
+
+/// Work that is under way at a measurement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PendingWork {
+    /// Memory that the work has yet to allocate.
+    pub promised_bytes: u64,
+    /// Memory that password hashes and API calls may allocate at any moment.
+    pub held_bytes: u64,
+    /// Memory that the work is about to free; `None` if that is unknown.
+    pub draining_bytes: Option<u64>,
 }
 
 /// One measurement of a node's memory.
@@ -77,25 +97,52 @@ impl MemoryUse {
         self.used_bytes >= self.percent_of_limit(CRITICAL_PERCENT)
     }
 
-    /// How many bytes of large packets the node may read until the next measurement.
-    pub fn read_budget_bytes(self) -> u64 {
-        let room = self.percent_of_limit(READS_PERCENT).saturating_sub(self.used_bytes);
-        if self.is_critical() {
-            0
-        } else {
-            (room / COPIES_PER_READ).max(self.limit_bytes / READ_FRACTION_MIN)
-        }
+    pub fn is_nearly_full(self) -> bool {
+        self.used_bytes >= self.percent_of_limit(NEARLY_FULL_PERCENT)
+    }
+
+    fn free_bytes(self) -> u64 {
+        self.limit_bytes.saturating_sub(self.used_bytes)
+    }
+
+    /// How many bytes of work may start until the next measurement. Work may really take four times its estimate.
+    pub fn credit_bytes(self, work: PendingWork) -> u64 {
+        let room = self.room_for_buffers().saturating_sub(work.held_bytes);
+        let minimum = self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2);
+        let left_of_minimum = work.draining_bytes.map_or(0, |bytes| minimum.saturating_sub(bytes));
+        room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
+    }
+
+    /// How many bytes of work never need a new measurement.
+    pub fn unmeasured_bytes_min(self) -> u64 {
+        self.limit_bytes / UNMEASURED_FRACTION
+    }
+
+    /// The total that stalled clients may keep while memory is low.
+    pub fn overdue_bytes_max(self) -> u64 {
+        self.percent_of_limit(WORK_PERCENT_MIN) / 2
+    }
+
+    /// The total that other clients may keep on a nearly full node: twice the work that its credit allows.
+    pub fn progressing_bytes_max(self) -> u64 {
+        self.free_bytes().clamp(self.overdue_bytes_max(), 2 * self.percent_of_limit(WORK_PERCENT_MIN))
+    }
+
+    /// The total that paused publishers may be read ahead; `None` while memory sets no limit.
+    pub fn scarce_read_ahead_bytes(self) -> Option<u64> {
+        let is_scarce = self.used_bytes >= self.percent_of_limit(READ_AHEAD_PERCENT);
+        let bytes_max = self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2) / 2;
+        is_scarce.then(|| bytes_max.max(self.unmeasured_bytes_min()))
     }
 
     /// How much memory password hashes, API calls and other short work may hold together.
     pub fn held_bytes_max(self) -> u64 {
-        self.percent_of_limit(READS_PERCENT).saturating_sub(self.used_bytes) / COPIES_PER_READ
+        self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes) / COPIES_PER_READ
     }
 
     /// How many persistent sessions may be connected although the node accepts no new connections.
     pub fn resumed_sessions_max(self) -> u64 {
-        let free_bytes = self.limit_bytes.saturating_sub(self.used_bytes);
-        self.percent_of_limit(RESUMED_PERCENT).min(free_bytes / 2) / CONNECTION_BYTES
+        self.percent_of_limit(RESUMED_PERCENT).min(self.free_bytes() / 2) / CONNECTION_BYTES
     }
 
     /// The most that the fairness rule may require one user to leave free.
@@ -115,10 +162,5 @@ impl MemoryUse {
             return 0;
         }
         (self.used_bytes - self.percent_of_limit(RELIEVED_PERCENT)).min(update_bytes / 2)
-    }
-
-    /// The total bytes that connections may always buffer, however little memory is free.
-    pub fn buffer_bytes_min(self) -> u64 {
-        self.percent_of_limit(BUFFERS_PERCENT_MIN)
     }
 }

@@ -15,7 +15,7 @@
 //! * resources: [`name`], [`labels`], [`imported_label`], [`credential`], [`log_options`], [`token`], [`output`],
 //!   [`quota`], and the [`catalog`] that holds them;
 //! * silent devices: the [`listening_clock`];
-//! * shared resources: the [`fairness`] rule, [`memory`] thresholds, and the [`memory_parts`] of a node;
+//! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
 //!   ([`authority`], [`device_naming`]);
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
@@ -92,6 +92,7 @@ pub mod quota;
 pub mod rate;
 pub mod refused_publish;
 pub mod rollout;
+pub mod shedding;
 pub mod silent_after;
 pub mod token;
 pub mod twin;

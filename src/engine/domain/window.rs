@@ -125,6 +125,20 @@ impl<F: WindowMessage> Window<F> {
         self.in_flight.front().map_or(0, |entry| tick.wrapping_sub(entry.first_sent_tick))
     }
 
+    /// The packet identifier of the first in-flight message.
+    pub fn first_in_flight(&self) -> Option<u16> {
+        self.in_flight.front().map(|entry| entry.packet_identifier)
+    }
+
+    /// The memory of the window's own entries, without their messages. 0 while the window is empty.
+    pub fn entry_bytes(&self) -> usize {
+        if self.in_flight.is_empty() {
+            return 0;
+        }
+        self.in_flight.capacity() * size_of::<InFlight<F>>()
+            + self.waiting.capacity() * size_of::<(F, usize)>()
+    }
+
     /// Bytes of all messages in flight and waiting.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -297,6 +311,14 @@ impl<F: WindowMessage> Window<F> {
             entry.sent_tick = tick;
             Some((entry.packet_identifier, frame))
         })
+    }
+
+    /// As [`Self::shrink`], but keeps a capacity that a session needs all the time.
+    pub fn shrink_if_large(&mut self) {
+        const KEPT_ENTRIES_MAX: usize = 32;
+        if self.in_flight.capacity() + self.waiting.capacity() > KEPT_ENTRIES_MAX {
+            self.shrink();
+        }
     }
 
     /// Frees the memory of empty queues. Called for idle sessions.

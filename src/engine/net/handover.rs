@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::transport::Stream;
 use super::websocket::{ClientStream, WebSockets};
-use crate::actors::shard::buffer::{AnonymousEligibility, Transport};
+use crate::actors::shard::buffer::{AnonymousEligibility, Transport, UnsentData};
 use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;
 
@@ -18,6 +18,10 @@ pub fn transport(stream: Stream, websockets: Arc<WebSockets>) -> Box<dyn Transpo
 impl Transport for ClientStream<Stream> {
     fn adapt_to_client(&mut self, principal: &Principal, keep_alive_s: u16) {
         self.stream_mut().adapt_to_client(principal, keep_alive_s);
+    }
+
+    fn prepare_close(&mut self, unsent: UnsentData) {
+        self.stream_mut().prepare_close(unsent);
     }
 
     fn is_tls(&self) -> bool {

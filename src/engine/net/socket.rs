@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
+use crate::domain::memory::UNSENT_BYTES_MAX;
+
 /// Pending connections the kernel holds before `accept`; the kernel lowers it to
 /// `net.core.somaxconn`. Beyond it the kernel drops SYNs and clients retry by themselves.
 const LISTEN_BACKLOG: i32 = 4096;
@@ -96,12 +98,32 @@ pub fn configure(stream: &tokio::net::TcpStream, settings: &SocketSettings) -> i
 fn set_options(socket: &Socket, settings: &SocketSettings) -> io::Result<()> {
     // MQTT packets are small and latency matters, so Nagle's algorithm is off; the writer coalesces instead.
     socket.set_tcp_nodelay(true)?;
+    limit_unsent(socket, UNSENT_BYTES_MAX);
     let keep_alive = TcpKeepalive::new()
         .with_time(settings.keep_alive_idle)
         .with_interval(settings.keep_alive_interval)
         .with_retries(settings.keep_alive_probes);
     socket.set_tcp_keepalive(&keep_alive)?;
     set_user_timeout(socket, settings.user_timeout)
+}
+
+/// A container pays for the kernel's buffers, but the node can weigh and drop only its own.
+fn limit_unsent(socket: &Socket, bytes_max: u32) {
+    // Sandboxed kernels may lack this option.
+    #[cfg(target_os = "linux")]
+    let _unsupported = socket.set_tcp_notsent_lowat(bytes_max);
+    #[cfg(not(target_os = "linux"))]
+    let _unsupported = (socket, bytes_max);
+}
+
+/// Lets the kernel buffer as much as it does by default, because it is about to take over a closed connection.
+pub fn lift_unsent_limit(stream: &tokio::net::TcpStream) {
+    limit_unsent(&SockRef::from(stream), 0);
+}
+
+/// Makes the kernel discard the unsent data when the socket is closed.
+pub fn reset_on_close(stream: &tokio::net::TcpStream) -> io::Result<()> {
+    SockRef::from(stream).set_linger(Some(Duration::ZERO))
 }
 
 /// Stops the kernel from closing a connection before its MQTT keep-alive expires. A modem in power saving mode

@@ -15,6 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::server::TlsStream;
 
 use super::{records, socket};
+use crate::actors::shard::buffer::UnsentData;
 use crate::domain::principal::Principal;
 
 static TLS_STREAMS: AtomicU64 = AtomicU64::new(0);
@@ -189,6 +190,16 @@ impl Stream {
         let stream = self.inner.socket().attached();
         self.has_long_timeout =
             stream.and_then(|stream| socket::defer_to_keep_alive(&stream, keep_alive_s)).unwrap_or(false);
+    }
+
+    /// Decides what the kernel does with unsent data when the connection closes.
+    pub fn prepare_close(&mut self, unsent: UnsentData) {
+        let Ok(stream) = self.inner.socket().attached() else { return };
+        match unsent {
+            UnsentData::Deliver => socket::lift_unsent_limit(&stream),
+            // Fails only on a broken socket, which holds no data.
+            UnsentData::Discard => socket::reset_on_close(&stream).unwrap_or_default(),
+        }
     }
 
     /// The certificate of the client in DER, if it has presented one.

@@ -11,6 +11,7 @@ use smol_str::SmolStr;
 use crate::domain::connection_event::Refusal;
 use crate::domain::principal::Principal;
 use crate::domain::session::SessionId;
+use crate::domain::shedding::BacklogLimit;
 use crate::domain::timestamp::Timestamp;
 
 /// When this many entities have incidents, the half with the oldest ones is forgotten.
@@ -39,7 +40,7 @@ pub enum IncidentKind {
     /// QoS 0 messages did not fit into a subscriber's buffer. [`Incident::topic`] has the client ID.
     DeliveriesDropped,
     /// A client was disconnected because its buffer was full.
-    SlowSubscriber,
+    SlowSubscriber(BacklogLimit),
     /// A persistent session with queued messages was deleted to make room for another one of the same username.
     QueueDisplaced {
         /// The number of discarded messages; `None` if the queue's partition did not answer.

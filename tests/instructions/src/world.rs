@@ -151,8 +151,6 @@ fn limits() -> OutboxLimits {
     OutboxLimits {
         plain_bytes_max: bytes_max,
         window: WindowLimits { in_flight_messages_max: 100, messages_max, bytes_max },
-        shard_bytes_max: usize::MAX,
-        overloaded_bytes_max: bytes_max,
         redelivery_ticks: 0,
         qos2_in_flight_messages_max: 20,
     }

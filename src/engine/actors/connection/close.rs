@@ -1,5 +1,6 @@
 //! Closes a connection exactly once, whatever the cause, and even if its actor panics.
 
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,11 +14,13 @@ use crate::actors::close::CloseReason;
 use crate::actors::refusal::sendable;
 use crate::actors::session::event_log;
 use crate::actors::session::lease::{DisconnectDetails, SessionLease};
+use crate::actors::shard::buffer::{BufferPool, OutputBuffer, UnsentData};
 use crate::actors::shard::link::Link;
 use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
 use crate::domain::catalog::{Catalog, WillStage};
+use crate::domain::shedding::BacklogLimit;
 use crate::mqtt::packet::control::{DisconnectRef, encode_disconnect};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
@@ -41,6 +44,7 @@ impl ConnectionActor {
     fn end(&mut self, reason: &CloseReason) {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
+        self.link.ahead.take();
         shard.release_responses(self.slot.into());
         shard.return_commands(self.slot.into());
         self.trace_rejection(None, reason);
@@ -91,14 +95,21 @@ impl ConnectionActor {
             self.encode_reason(&mut shard, reason);
         }
         flusher::write_now(&mut shard, self.slot);
+        let is_blocked = self.link.write_blocked.get();
+        let is_reset = is_blocked && *reason == CloseReason::SlowSubscriber(BacklogLimit::Memory);
+        let is_graceful =
+            !is_reset && *reason != CloseReason::ConnectionLost && !self.link.is_unwritable.get();
+        let unwritten = (is_blocked && is_graceful).then(|| flusher::take_unwritten(&mut shard, self.slot));
         self.trace_close(reason);
         match after_will {
             Some((sent, leave)) => shard.remove_after_will(self.slot, sent, leave),
             None => shard.remove(self.slot),
         }
         drop(shard);
-        if !matches!(reason, CloseReason::ConnectionLost) && !self.link.is_unwritable.get() {
-            send_disconnect(&self.link);
+        if is_reset {
+            self.link.transport.borrow_mut().prepare_close(UnsentData::Discard);
+        } else if is_graceful {
+            send_disconnect(&self.link, unwritten.flatten());
         }
     }
 
@@ -172,12 +183,18 @@ pub(super) fn by_client(packet: &DisconnectRef, session: &mut LiveSession) -> Cl
     }
 }
 
-/// Shuts the stream down gracefully, in the background.
-fn send_disconnect(link: &Rc<Link>) {
+/// Hands the `unwritten` output to the kernel and shuts the stream down gracefully, in the background.
+fn send_disconnect(link: &Rc<Link>, unwritten: Option<OutputBuffer>) {
     let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
     let mut transport = link.transport.replace(nothing);
     actix_rt::spawn(async move {
         let graceful_shutdown = async {
+            if let Some(mut output) = unwritten {
+                transport.prepare_close(UnsentData::Deliver);
+                let mut pool = BufferPool::default();
+                // After an error, the shutdown fails too.
+                let _ = poll_fn(|task| output.write(&mut *transport, &mut pool, task, &mut 0)).await;
+            }
             if transport.shutdown().await.is_ok() {
                 let mut rest = transport.take(DISCARDED_BYTES_MAX);
                 let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;

@@ -7,7 +7,7 @@
 //!
 //! Reading order:
 //!
-//! - [`accept`] starts the actor, and [`stream`] reads the socket.
+//! - [`accept`] starts the actor, and [`stream`] reads the socket, during some pauses by [`reading_ahead`].
 //! - [`connect`] interprets the [`connect_fields`] and opens the [`session`]. [`departure`] notices a client that
 //!   leaves meanwhile.
 //! - [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (of retained and live
@@ -33,6 +33,7 @@ mod order;
 mod pipelined;
 mod publish;
 mod queued;
+mod reading_ahead;
 mod refuse;
 mod remainder;
 mod retained;
@@ -56,13 +57,13 @@ use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
+use crate::actors::read_ahead::ReadAhead;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard::link::{LargePacket, Link};
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::space_actor::messages::{Attached, Unsubscribed};
-use crate::domain::memory::LARGE_PACKET_BYTES;
 use crate::domain::queue::SESSION_IDENTIFIERS;
 use crate::domain::window::Answer;
 use crate::mqtt::frame::{FIXED_HEADER_BYTES_MAX, Frame, FrameLimits, next_frame, packet_bytes_needed};
@@ -138,6 +139,12 @@ impl StreamHandler<ReadEvent> for ConnectionActor {
                 self.handle_tail(context);
                 self.return_unused_turn();
             }
+            ReadEvent::Paused => self.begin_reading_ahead(context),
+            ReadEvent::Buffered => {
+                self.handle_read_ahead(context);
+                self.return_unused_turn();
+            }
+            ReadEvent::EndedAhead(reason) => self.end_reading_ahead(reason),
             ReadEvent::Backlog => self.send_backlog(),
             ReadEvent::Dropped => {
                 if let Phase::Live(session) = &self.phase {
@@ -163,6 +170,7 @@ impl ConnectionActor {
             shard.start_chunk();
             let tick = shard.tick();
             shard.handle().counters.bytes_received.add(received as u64);
+            shard.charge(received);
             if let Some(outbox) = shard.get(self.slot.into()) {
                 outbox.deadlines.last_read_tick = tick;
                 outbox.meters.received.add(tick, 0, received);
@@ -170,6 +178,9 @@ impl ConnectionActor {
                     presence.received(received);
                 }
             }
+        }
+        if self.link.is_reading_ahead() {
+            return self.read_ahead(bytes, context);
         }
         let has_long_tail = !self.link.tail.borrow().is_empty();
         if has_long_tail {
@@ -181,7 +192,7 @@ impl ConnectionActor {
             self.close_if_requested(context);
         }
         if !self.link.tail.borrow().is_empty() {
-            shard.borrow().charge_incomplete_packet(&self.link, received);
+            shard.borrow_mut().note_unhandled(self.slot.into(), &self.link);
         }
     }
 
@@ -241,6 +252,10 @@ impl ConnectionActor {
             let tick = shard.tick();
             if let Some(outbox) = shard.get(self.slot.into()) {
                 outbox.meters.received.add(tick, messages as u32, 0);
+                if let Some(state) = outbox.acknowledgements.as_mut().filter(|it| !it.pending.is_empty()) {
+                    state.unfinished_bytes += consumed;
+                    shard.list_holder(self.slot.index);
+                }
             }
         }
         consumed
@@ -288,9 +303,6 @@ impl ConnectionActor {
             let packet = &bytes[consumed..][..frame.len];
             consumed += frame.len;
             match self.handle_packet(shard, packet, &frame, context) {
-                Flow::Continue if frame.len > LARGE_PACKET_BYTES => {
-                    shard.charge_large_packet(self.slot.into(), frame.len);
-                }
                 Flow::Continue => {}
                 Flow::Pause => {
                     self.link.pause(PauseReason::Connect);
@@ -476,7 +488,9 @@ impl ConnectionActor {
             Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_)) => Flow::Pipelined,
             Ok(ClientPacket::Pingreq) => {
                 session.note(shard, Activity::Other);
-                shard.send_control(self.slot, encode_pingresp);
+                if self.link.with_ahead(ReadAhead::take_ping) != Some(false) {
+                    shard.send_control(self.slot, encode_pingresp);
+                }
                 Flow::Continue
             }
             Ok(ClientPacket::Disconnect(packet)) => Flow::Close(close::by_client(&packet, session)),

@@ -20,9 +20,11 @@ use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::sent_wills::SentWill;
-use crate::actors::shard::{Control, ShardState};
+use crate::actors::shard::waiters::ConnectionWork;
+use crate::actors::shard::{Control, ShardState, flusher};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::store_pacing::{StoreRequest, StoreReservation};
+use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::Will;
@@ -38,8 +40,8 @@ use crate::store::Urgency;
 
 /// Reading pauses when a connection has this many bytes waiting for the Raft log: a quarter of the proposal queue.
 const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Replaces [`STORING_BYTES_MAX`] while the node is low on memory.
-const LOW_MEMORY_STORING_BYTES_MAX: usize = 256 * 1024;
+/// A burst is cut so that its copies for all subscribers take at most this much.
+const BURST_COPIES_BYTES_MAX: usize = 4 << 20;
 
 impl LiveSession {
     /// Handles one PUBLISH, or leaves it untouched if it must be handled later. `received` is the raw packet, if it can
@@ -128,6 +130,10 @@ impl LiveSession {
             Ok(route) => route,
             Err(refusal) => return self.refuse(environment, shard, slot, packet, refusal.into()),
         };
+        let cost = fan_out_bytes(&route, packet);
+        if cost > SMALL_WORK_BYTES && !self.has_credit_for(shard, slot, cost) {
+            return Flow::Later(PauseReason::Memory);
+        }
         let mut is_stored = route.may_be_logged(packet.retain);
         if is_stored && route.mailbox.is_some() {
             match self.publish_to_mailbox(environment, shard, slot, &route, packet) {
@@ -156,6 +162,7 @@ impl LiveSession {
         }
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
+        shard.spend(slot.into(), ConnectionWork::Publish, cost);
         if let Some(queued) = route.queued.as_deref()
             && self.queue_for_outputs(environment, shard, queued, packet)
             && route.is_empty()
@@ -186,6 +193,19 @@ impl LiveSession {
         Flow::Continue
     }
 
+    /// Whether a message with many subscribers may be sent now. If not, the connection is resumed when it may.
+    #[inline(never)]
+    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize) -> bool {
+        if !self.logged.is_forgotten() {
+            return shard.may_spend(slot.into(), ConnectionWork::Publish, cost);
+        }
+        // The connection is closing, and cannot wait for the next turn.
+        if shard.is_turn_spent() {
+            flusher::write_early(shard);
+        }
+        !shard.is_short_of_memory()
+    }
+
     /// The fast path of [`Self::publish`], for a run of QoS 0 packets to the client's previous topic that need no
     /// per-message checks. Returns the number of bytes consumed, or `None` if the fast path does not apply.
     #[inline(never)]
@@ -203,13 +223,18 @@ impl LiveSession {
             return None;
         }
         let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX.get());
+        let subscribers = route.subscribers as usize;
+        if !shard.has_credit() {
+            return None;
+        }
         let burst = Burst::read(
-            bytes,
+            &bytes[..bytes.len().min(BURST_COPIES_BYTES_MAX / subscribers.max(1))],
             &BurstPattern { topic: route.published_as(), version, payload_bytes_max, limits },
         )?;
         shard.handle().counters.messages_received.add(u64::from(burst.count));
         self.note(shard, Activity::Publish);
         self.logged.note_passed();
+        shard.charge(route.fan_out_bytes(burst.bytes.len()));
         shard.begin_sample(burst.count);
         fan_out::deliver_burst(shard, targets, burst);
         shard.end_sample();
@@ -250,6 +275,9 @@ impl LiveSession {
         if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
             return Flow::Later(PauseReason::EarlierMessages);
         }
+        if !self.logged.is_forgotten() && !self.follows_remainders(environment, shard, slot, packet.topic) {
+            return Flow::Later(PauseReason::Remainder);
+        }
         let request = StoreRequest {
             space: &self.space.id,
             bytes: packet.topic.len() + packet.properties.len() + packet.payload.len(),
@@ -270,7 +298,25 @@ impl LiveSession {
         }
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
+        shard.spend(slot.into(), ConnectionWork::Publish, fan_out_bytes(route, packet));
         self.store(environment, shard, slot, route, (packet, tag), reservation)
+    }
+
+    /// Whether no client that has left still has a message for `topic`. Otherwise the connection is resumed later.
+    fn follows_remainders(
+        &self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        topic: &str,
+    ) -> bool {
+        let Some(link) = shard.get(slot.into()).and_then(|outbox| outbox.link.as_ref()) else { return true };
+        let ahead = link.ahead.borrow();
+        let own = ahead.as_ref().and_then(|ahead| ahead.remainder.as_ref());
+        environment.remainders.lets_store(&self.identity.principal, topic, own, || {
+            let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
+            Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::Remainder)))
+        })
     }
 
     /// Proposes a stored message to the Raft log. The message is delivered when its entry is applied (U-T22).
@@ -374,11 +420,18 @@ impl LiveSession {
     }
 }
 
+/// The credit for a message's copies on this node. The message itself was charged when it was read.
+#[inline]
+pub(super) fn fan_out_bytes(route: &Route, packet: &PublishRef<'_>) -> usize {
+    let payload_bytes = Some(packet.payload.len()).filter(|it| *it <= COPIED_PAYLOAD_BYTES_MAX.get());
+    let queued = route.queued.as_ref().filter(|_| packet.qos != QoS::AtMostOnce);
+    route.fan_out_bytes(packet.topic.len() + packet.properties.len() + payload_bytes.unwrap_or(0))
+        + queued.map_or(0, |queued| queued.copy_bytes(packet.payload.len()))
+}
+
 /// How many messages of this size may wait for the Raft log.
 pub(super) fn storing_max(environment: &Environment, packet: &PublishRef<'_>) -> usize {
-    let bytes_max =
-        if environment.catalog.memory().is_low() { LOW_MEMORY_STORING_BYTES_MAX } else { STORING_BYTES_MAX };
-    (bytes_max / packet.payload.len().max(1)).max(2).min(environment.settings.storing_messages_max)
+    (STORING_BYTES_MAX / packet.payload.len().max(1)).max(2).min(environment.settings.storing_messages_max)
 }
 
 /// How many messages above QoS 0 a client may have in flight (MQTT5-3.2.2.3.3).

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
-use super::publish::storing_max;
+use super::publish::fan_out_bytes;
 use super::refuse::version;
 use super::session::{LiveSession, PersistentAttachment};
 use super::{ConnectionActor, Flow};
@@ -22,6 +22,7 @@ use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged, encode
 use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
+use crate::actors::shard::waiters::ConnectionWork;
 use crate::actors::shard::{QueuePublisher, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::domain::catalog::Catalog;
@@ -123,6 +124,8 @@ impl LiveSession {
         self.logged.note_passed();
         shard.handle().counters.messages_received.add(1);
         self.note(shard, Activity::Publish);
+        let copy_bytes = route.copy_bytes(packet.payload.len());
+        shard.spend(slot.into(), ConnectionWork::Publish, copy_bytes + fan_out_bytes(&route.direct, packet));
         let message = self.queued(environment, shard, route, packet);
         let session = self.persistent.map(|attachment| (attachment.session, attachment.attached));
         let publisher = QueuePublisher { home, epoch: self.session_lease.epoch, session, tag };
@@ -140,10 +143,12 @@ impl LiveSession {
             );
         }
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
-        let is_memory_low = environment.catalog.memory().is_low();
-        let pending_max =
-            if is_memory_low { storing_max(environment, packet) } else { settings.storing_messages_max };
-        shard.answer_publish(slot, answer, missing, pending_max);
+        shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
+        if copy_bytes > 0
+            && let Some(outbox) = shard.get(slot.into()).filter(|_| missing > 0)
+        {
+            outbox.acknowledgements().unfinished_bytes += copy_bytes;
+        }
         Flow::Continue
     }
 

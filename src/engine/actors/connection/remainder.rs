@@ -22,7 +22,7 @@ use crate::mqtt::packet_type::PacketType;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// The complete packets at the start of `bytes`, each with its raw form.
-fn frames(mut bytes: &[u8], limits: FrameLimits) -> impl Iterator<Item = (&[u8], Frame<'_>)> {
+pub(super) fn frames(mut bytes: &[u8], limits: FrameLimits) -> impl Iterator<Item = (&[u8], Frame<'_>)> {
     std::iter::from_fn(move || {
         let frame = next_frame(bytes, limits).ok()??;
         let (packet, rest) = bytes.split_at(frame.len);
@@ -55,17 +55,21 @@ impl ConnectionActor {
         {
             return None;
         }
-        let mut bytes = self.link.tail.take();
-        let (buffered, paced_bytes_max) = (bytes.len(), self.paced_bytes_max());
-        let has_ended = self.link.has_input_ended.get()
-            || self.read_available(&mut bytes, paced_bytes_max.unwrap_or(READ_BYTES_MAX));
+        let ahead = self.link.with_ahead(|ahead| ahead.packets().collect::<Vec<_>>().concat());
+        let is_paced = ahead.is_some() || self.has_waited_for_log();
+        let mut bytes = ahead.unwrap_or_default();
+        bytes.append(&mut self.link.tail.take());
+        let buffered = bytes.len();
+        let bytes_max = if is_paced { self.spare_bytes().saturating_sub(buffered) } else { 0 };
+        let has_ended =
+            self.link.has_input_ended.get() || self.read_available(&mut bytes, bytes_max.max(READ_BYTES_MAX));
         shard.handle().counters.bytes_received.add((bytes.len() - buffered) as u64);
         let bytes = &bytes[self.skip(bytes.len())..];
         let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
         let has_left = has_ended
             || self.link.is_unwritable.get()
             || frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
-        let (true, Phase::Live(session)) = (has_left || paced_bytes_max.is_some(), &mut self.phase) else {
+        let (true, Phase::Live(session)) = (has_left || is_paced, &mut self.phase) else {
             return None;
         };
         // Stop enforcing the order of retained and live messages: reordering is better than losing them.
@@ -89,11 +93,16 @@ impl ConnectionActor {
     }
 
     /// A publisher that was slowed down to the speed of the log can have megabytes left in its socket, which end with
-    /// its newest values. Returns how much to read for such a publisher.
-    fn paced_bytes_max(&self) -> Option<usize> {
-        let Phase::Live(session) = &self.phase else { return None };
-        let spare_bytes = || self.environment.store_pacing.spare_bytes(&session.space.id).max(READ_BYTES_MAX);
-        session.paced.as_ref()?.has_paused().then(spare_bytes)
+    /// its newest values.
+    fn has_waited_for_log(&self) -> bool {
+        let Phase::Live(session) = &self.phase else { return false };
+        session.paced.as_ref().is_some_and(|paced| paced.has_paused())
+    }
+
+    /// How much the connection's space can still propose.
+    fn spare_bytes(&self) -> usize {
+        let Phase::Live(session) = &self.phase else { return 0 };
+        self.environment.store_pacing.spare_bytes(&session.space.id)
     }
 
     /// Appends what the transport has received, without waiting. Returns whether the stream has ended.

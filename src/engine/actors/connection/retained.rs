@@ -191,7 +191,9 @@ impl LiveSession {
                 }
                 match shard.room_for_retained(target, due.qos, bytes) {
                     Room::Now => {
-                        shard.ahead_of_held(target, |shard| shard.deliver_retained(target, &due));
+                        shard.ahead_of_held(target, |shard| {
+                            shard.with_configured_limits(|shard| shard.deliver_retained(target, &due));
+                        });
                         catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
                     }
                     Room::Later => return Some(BacklogState::Waits),

@@ -36,6 +36,12 @@ pub enum ReadEvent {
     Bytes { length: usize, received: usize },
     /// The connection has resumed, so its buffered packets can be handled.
     Resumed,
+    /// The connection is in a pause during which it should be read ahead.
+    Paused,
+    /// Packets that were read ahead can be handled.
+    Buffered,
+    /// The stream has ended behind the packets that were read ahead.
+    EndedAhead(CloseReason),
     /// There may be room for the backlog: retained messages, held live messages, device commands or queued messages.
     Backlog,
     /// A QoS 0 message was dropped, because the client reads too slowly.
@@ -65,12 +71,14 @@ pub struct ReadStream {
     link: Rc<Link>,
     slot: OutboxSlot,
     ended: bool,
+    /// Why the stream has ended, while the close waits for its turn.
+    lost: Option<Box<CloseReason>>,
 }
 
 impl ReadStream {
     /// The stream over `link`, whose outbox is in `slot`.
     pub fn new(link: Rc<Link>, slot: OutboxSlot) -> Self {
-        Self { link, slot, ended: false }
+        Self { link, slot, ended: false, lost: None }
     }
 
     /// How many bytes may be read now. On `None`, the shard wakes the connection later.
@@ -81,6 +89,71 @@ impl ReadStream {
             || shard.congested()
             || !self.link.is_live.get() && !shard.may_read_early(self.slot.into());
         if is_paused { None } else { shard.readable_bytes(self.slot.into(), &self.link) }
+    }
+
+    /// Closes a connection whose stream has ended. A mass reset takes turns with the thread's other clients, in the
+    /// queue of new connections, so a reconnect stays behind it. A takeover or a stop ends the wait.
+    #[cold]
+    fn poll_lost(&mut self, reason: CloseReason) -> Poll<ReadEvent> {
+        let link = &self.link;
+        let may_wait = link.is_live.get() && !link.is_closing();
+        if may_wait && !shard::current().borrow_mut().may_read_early(self.slot.into()) {
+            self.lost = Some(Box::new(reason));
+            return Poll::Pending;
+        }
+        let later_reason = link.take_close();
+        link.note_close(reason);
+        if let Some(reason) = later_reason {
+            link.note_close(reason);
+        }
+        let Some(reason) = take_due_close(link) else { return Poll::Pending };
+        self.ended = true;
+        Poll::Ready(ReadEvent::Close(reason))
+    }
+
+    /// The next event of a connection that is paused, or has packets that were read ahead.
+    #[cold]
+    fn poll_ahead(&mut self, task: &mut Context<'_>) -> Poll<ReadEvent> {
+        let (link, shard) = (&self.link, shard::current());
+        if !link.is_reading_ahead() {
+            return if link.should_read_ahead() { Poll::Ready(ReadEvent::Paused) } else { Poll::Pending };
+        }
+        if !link.is_paused() {
+            let is_stopped = link.read_again_at.get().is_some() || shard.borrow().congested();
+            if is_stopped && !link.take_resumed() {
+                return Poll::Pending;
+            }
+            shard.borrow_mut().restart_keep_alive(self.slot);
+            return Poll::Ready(ReadEvent::Buffered);
+        }
+        let is_short_of_memory = shard.borrow().is_short_of_memory();
+        let Some(room @ 1..) = link.with_ahead(|ahead| ahead.room(is_short_of_memory)) else {
+            return Poll::Pending;
+        };
+        self.poll_bytes(task, room).map(|read| read.unwrap_or_else(ReadEvent::EndedAhead))
+    }
+
+    /// Returns [`ReadEvent::Bytes`], or why the stream has ended.
+    #[inline]
+    fn poll_bytes(
+        &mut self,
+        task: &mut Context<'_>,
+        bytes_max: usize,
+    ) -> Poll<Result<ReadEvent, CloseReason>> {
+        let reason = match std::task::ready!(self.poll_read(task, bytes_max)) {
+            Ok((0, _)) if self.link.is_unwritable.get() => CloseReason::ConnectionLost,
+            Ok((0, _)) => CloseReason::StreamEnded,
+            Ok((length, received)) => return Poll::Ready(Ok(ReadEvent::Bytes { length, received })),
+            Err(_) => match self.link.transport.borrow().refusal() {
+                Some(cause) => {
+                    shard::current().borrow().handle().counters.protocol_violations.add(1);
+                    CloseReason::TransportViolation(cause)
+                }
+                None => CloseReason::ConnectionLost,
+            },
+        };
+        self.link.has_input_ended.set(true);
+        Poll::Ready(Err(reason))
     }
 
     /// Reads and appends to the kept bytes; returns the length of both together and the number of new bytes.
@@ -114,6 +187,9 @@ impl Stream for ReadStream {
         if this.ended {
             return Poll::Pending;
         }
+        if let Some(reason) = this.lost.take() {
+            return this.poll_lost(*reason).map(Some);
+        }
         if this.link.has_unreported_drop.take() {
             return Poll::Ready(Some(ReadEvent::Dropped));
         }
@@ -131,8 +207,11 @@ impl Stream for ReadStream {
         if this.link.backlog.get() == BacklogState::Due && this.link.may_send_backlog() {
             return Poll::Ready(Some(ReadEvent::Backlog));
         }
-        if this.link.is_paused() || this.link.is_draining.get() {
+        if this.link.is_draining.get() {
             return Poll::Pending;
+        }
+        if this.link.is_paused() || this.link.is_reading_ahead() {
+            return this.poll_ahead(task).map(Some);
         }
         if this.link.take_resumed() {
             shard::current().borrow_mut().restart_keep_alive(this.slot);
@@ -141,22 +220,9 @@ impl Stream for ReadStream {
             }
         }
         let Some(bytes_max) = this.readable_bytes() else { return Poll::Pending };
-        let reason = match std::task::ready!(this.poll_read(task, bytes_max)) {
-            Ok((0, _)) if this.link.is_unwritable.get() => CloseReason::ConnectionLost,
-            Ok((0, _)) => CloseReason::StreamEnded,
-            Ok((length, received)) => return Poll::Ready(Some(ReadEvent::Bytes { length, received })),
-            Err(_) => match this.link.transport.borrow().refusal() {
-                Some(cause) => {
-                    shard::current().borrow().handle().counters.protocol_violations.add(1);
-                    CloseReason::TransportViolation(cause)
-                }
-                None => CloseReason::ConnectionLost,
-            },
-        };
-        this.link.has_input_ended.set(true);
-        this.link.note_close(reason);
-        let Some(reason) = take_due_close(&this.link) else { return Poll::Pending };
-        this.ended = true;
-        Poll::Ready(Some(ReadEvent::Close(reason)))
+        match std::task::ready!(this.poll_bytes(task, bytes_max)) {
+            Ok(event) => Poll::Ready(Some(event)),
+            Err(reason) => this.poll_lost(reason).map(Some),
+        }
     }
 }

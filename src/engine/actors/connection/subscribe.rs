@@ -41,6 +41,9 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::observe::traces;
 
+/// A typical subscription takes this many times the size of its filter, in its session and in the index.
+const SUBSCRIPTION_COPIES: usize = 32;
+
 impl ConnectionActor {
     /// Handles the run of SUBSCRIBE or UNSUBSCRIBE packets at the start of `bytes`, and returns its size.
     #[cold]
@@ -55,6 +58,7 @@ impl ConnectionActor {
         session.note(shard, Activity::Subscribe);
         let subscribes = pipelined::subscribes(bytes, framing, session.is_bridge);
         if let size @ 1.. = subscribes.bytes {
+            shard.charge(size * SUBSCRIPTION_COPIES);
             let is_pending = session.subscribe(&self.environment, shard, self.slot, subscribes, context);
             if is_pending {
                 self.link.pause(PauseReason::Subscriptions);
@@ -144,8 +148,9 @@ impl LiveSession {
             let stored = message.stored.get(number).map_or(&[][..], Vec::as_slice);
             // All filters of a SUBSCRIBE have the same subscription identifier.
             let identifier = requests.first().and_then(|asked| asked.options.identifier);
-            let left_out =
-                shard.ahead_of_held(slot.into(), |shard| shard.send_stored(slot, stored, identifier));
+            let left_out = shard.ahead_of_held(slot.into(), |shard| {
+                shard.with_configured_limits(|shard| shard.send_stored(slot, stored, identifier))
+            });
             if message.bypasses_queue && !stored.is_empty() {
                 let filters = requests.iter().map(|asked| asked.filter.clone());
                 shard.feeds().note_bypassed(slot.into(), filters, message.position, left_out == 0);

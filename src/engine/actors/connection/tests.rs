@@ -47,8 +47,6 @@ use crate::verify::throttle::{Throttle, ThrottleSettings};
 const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 64 * 1024,
     window: WindowLimits { in_flight_messages_max: 2, messages_max: 4, bytes_max: 64 * 1024 },
-    shard_bytes_max: 1024 * 1024,
-    overloaded_bytes_max: 1024,
     redelivery_ticks: 1,
     qos2_in_flight_messages_max: 20,
 };

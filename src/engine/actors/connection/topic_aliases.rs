@@ -9,7 +9,7 @@ use crate::mqtt::violation::Violation;
 pub const TOPIC_ALIAS_MAX: u16 = 10;
 
 /// The topics of one client, by alias.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct TopicAliases {
     topics: Vec<Option<Arc<str>>>,
 }

@@ -11,6 +11,7 @@ use crate::actors::space::shared_subscriptions::LiveSharedSubscription;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::device_command::MailboxUse;
+use crate::domain::memory::DELIVERY_BYTES;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::copies::{QueueCopy, each_partition, of_outputs, partitions_of};
 use crate::domain::stamp::Stamp;
@@ -37,6 +38,8 @@ pub struct Route {
     /// Set if a publish to this topic creates a device command or replies to one.
     pub(crate) mailbox: Option<MailboxUse>,
     pub(crate) names: Vec<NameTargets>,
+    /// The number of connections in `names`.
+    pub(crate) subscribers: u32,
     /// The other nodes with subscribers, without duplicates. Each gets the canonical topic, and derives the topic names
     /// for its subscribers.
     pub(crate) remotes: Box<[Remote]>,
@@ -95,6 +98,12 @@ impl QueuedRoute {
     #[inline]
     pub fn has_outputs(&self) -> bool {
         !of_outputs(&self.copies).is_empty()
+    }
+
+    /// The credit for a payload's copies in further partitions. The first copy was charged when the message was read.
+    #[inline]
+    pub fn copy_bytes(&self, payload_bytes: usize) -> usize {
+        self.copies.len().saturating_sub(1) * payload_bytes
     }
 
     /// The load and number of the busiest destination partition, for a publisher whose home partition is `home`.
@@ -172,6 +181,10 @@ impl NameTargets {
         let lists = self.shards.iter().flat_map(|shard| &shard.by_qos);
         let list_bytes: usize = lists.map(|(_, slots)| LIST_OVERHEAD_BYTES + size_of_val(&**slots)).sum();
         size_of::<Self>() + self.name.len() + self.options.identifiers.len() + list_bytes
+    }
+
+    pub fn subscribers(&self) -> usize {
+        self.shards.iter().flat_map(|shard| &shard.by_qos).map(|(_, slots)| slots.len()).sum()
     }
 
     /// Whether these subscribers receive messages from `publisher`.
@@ -280,6 +293,12 @@ impl Route {
         self.direct(QoS::AtLeastOnce)
     }
 
+    /// The credit that a message needs on this node, if each subscriber gets a copy of `copied_bytes`.
+    #[inline]
+    pub fn fan_out_bytes(&self, copied_bytes: usize) -> usize {
+        self.subscribers as usize * (copied_bytes + DELIVERY_BYTES)
+    }
+
     /// Whether no connection subscribes, on any node.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -354,6 +373,7 @@ impl Route {
             is_logged: false,
             mailbox: None,
             names,
+            subscribers: 0,
             remotes,
             groups,
             queued: None,

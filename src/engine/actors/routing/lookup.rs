@@ -400,6 +400,8 @@ fn to_connections(
         topic,
         retains: false,
         mailbox: None,
+        subscribers: u32::try_from(names.iter().map(NameTargets::subscribers).sum::<usize>())
+            .unwrap_or(u32::MAX),
         names,
         remotes,
         groups: Box::default(),

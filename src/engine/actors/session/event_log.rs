@@ -12,9 +12,7 @@ use crate::actors::session::authenticator::{ClientIdentity, LoginMethod, LoginRe
 use crate::actors::session::displaced_queues::DisplacedQueues;
 use crate::actors::session::repeats::Repeats;
 use crate::clock;
-use crate::domain::connection_event::{
-    Cause, ConnectionEvent, End, MessageFault, Refusal, SubscriptionFault,
-};
+use crate::domain::connection_event::{Cause, ConnectionEvent, MessageFault, Refusal, SubscriptionFault};
 use crate::domain::device_type::DeviceType;
 use crate::domain::log_options::LogLevel;
 use crate::domain::plain_text;
@@ -228,8 +226,10 @@ impl EventLog {
             _ => Level::Warn,
         };
         let (message, (end, subject)) = (format!("disconnected: {}", one_line(reason)), reason.end());
-        if end == End::SlowSubscriber && !identity.is_view() {
-            self.incident(&identity.principal, IncidentKind::SlowSubscriber, "");
+        if let CloseReason::SlowSubscriber(limit) = reason
+            && !identity.is_view()
+        {
+            self.incident(&identity.principal, IncidentKind::SlowSubscriber(*limit), "");
         }
         let entry =
             EventRecord { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };

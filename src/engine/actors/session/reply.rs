@@ -38,6 +38,11 @@ where
         answer(&self.connection, message);
     }
 
+    /// Tells the connection that the response may take long, because it waits for memory.
+    pub fn note_awaits_memory(&self) {
+        self.shard.control(Control::AwaitsMemory(self.target));
+    }
+
     /// Discards the reply without closing the connection, because the request was not accepted.
     pub fn release(mut self) {
         self.is_given = true;

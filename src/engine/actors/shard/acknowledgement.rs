@@ -52,7 +52,7 @@ impl ShardState {
     /// Sends queued messages while the window has room.
     #[inline(never)]
     fn send_waiting(&mut self, target: LocalSlot) {
-        let (limits, tick) = (self.limits.window, self.wheel.now());
+        let (limits, tick) = (self.configured.window, self.wheel.now());
         while let Some(outbox) = self.get(target) {
             let limits = outbox.window_limits(limits);
             let window = &mut outbox.acknowledgements().window;
@@ -221,10 +221,7 @@ impl ShardState {
             let state = outbox.acknowledgements();
             let pending_before = state.pending.len();
             state.encode_due(version, &mut pubacks);
-            if state.large_packet_bytes > 0 {
-                state.large_packet_bytes =
-                    state.large_packet_bytes / pending_before.max(1) * state.pending.len();
-            }
+            state.unfinished_bytes = state.unfinished_bytes / pending_before.max(1) * state.pending.len();
             if state.pending.is_empty()
                 && let Some(link) = &link
                 && let Some(reason) = state.closing.take()

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::weight::{extrapolated_weight, share_of};
 use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
@@ -21,10 +22,22 @@ pub enum AnonymousEligibility {
     Ineligible,
 }
 
+/// What becomes of the data that a client has not received when its connection closes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnsentData {
+    /// The kernel takes as much as it can, and keeps sending.
+    Deliver,
+    /// The connection is reset, which frees the kernel's memory.
+    Discard,
+}
+
 /// The byte stream of a connection, over TCP, TLS or WebSocket; shards do not know which.
 pub trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// Adapts the TCP timeouts and the TLS record size to a client whose CONNECT was accepted.
     fn adapt_to_client(&mut self, _principal: &Principal, _keep_alive_s: u16) {}
+
+    /// Called before a connection closes while its socket is not writable.
+    fn prepare_close(&mut self, _unsent: UnsentData) {}
 
     /// Whether the bytes travel in TLS records. An empty slice in a vectored write then ends a record.
     fn is_tls(&self) -> bool {
@@ -69,6 +82,9 @@ const PIECE_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of emptied buffers that a shard keeps.
 const POOLED_BUFFERS_MAX: usize = 256;
+
+/// A payload with more references than this is a broadcast. Writing it frees nothing, but fills a kernel buffer.
+const BROADCAST_REFERENCES_MIN: usize = 16;
 
 #[derive(Debug)]
 enum Piece {
@@ -128,6 +144,23 @@ impl OutputBuffer {
     /// Whether all is written.
     pub fn is_empty(&self) -> bool {
         self.pending_bytes == 0
+    }
+
+    /// Whether the next write would copy a payload that many connections share.
+    #[inline]
+    pub fn begins_with_broadcast(&self) -> bool {
+        let is_broadcast = |piece: &Piece| matches!(piece, Piece::Shared(it) if Arc::strong_count(it) > BROADCAST_REFERENCES_MIN);
+        self.pieces.iter().take(2).any(is_broadcast)
+    }
+
+    /// An estimate of the memory that closing the connection would free.
+    pub fn weight(&self) -> usize {
+        let sample = self.pieces.iter().map(|piece| match piece {
+            Piece::Copied(bytes) => (bytes.len(), bytes.capacity() + size_of::<Piece>()),
+            Piece::Shared(bytes) => (bytes.len(), share_of(bytes) + size_of::<Piece>()),
+        });
+        let piece_bytes = (self.pending_bytes + self.written).saturating_sub(self.tail.len());
+        self.tail.capacity() + extrapolated_weight(piece_bytes, sample)
     }
 
     /// The unwritten bytes after the first `offset`, in pieces.

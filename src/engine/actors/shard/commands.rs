@@ -136,6 +136,7 @@ impl ShardState {
         }
     }
 
+    /// Charges the command if it can be sent now.
     fn has_room_for_command(&mut self, handover: &Handover) -> bool {
         let (limits, unwritten_max) = (self.window_limits(), self.plain_limit() / 2);
         let Some(outbox) = self.get(target_of(handover)) else { return false };
@@ -143,8 +144,10 @@ impl ShardState {
         let ((messages, bytes), unwritten) = (outbox.queued(), outbox.output.pending_bytes());
         let has_identifier =
             messages < in_flight_max.min(limits.messages_max) && bytes <= limits.bytes_max / 2;
-        (unwritten == 0 || unwritten + handover.command.payload.len() <= unwritten_max)
+        let payload_bytes = handover.command.payload.len();
+        (unwritten == 0 || unwritten + payload_bytes <= unwritten_max)
             && (handover.carrier.qos == QoS::AtMostOnce || has_identifier)
+            && self.spend_on_backlog(target_of(handover), payload_bytes)
     }
 
     /// Writes a command to the outbox. Returns false if it has expired or exceeds the client's Maximum Packet Size.

@@ -105,6 +105,8 @@ counters! {
     counter publishers_slowed,
     /// Large packets that had to wait for memory before they were read.
     counter reads_paused,
+    /// Times that a publish, read, write or backlog had to wait for memory.
+    counter memory_waits,
     /// Times that a publisher of stored messages was paused until the log caught up.
     counter stored_publishes_paused,
     /// Messages put on their way to other nodes, once for each node.

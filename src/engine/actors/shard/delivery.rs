@@ -7,6 +7,7 @@ use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
+use crate::domain::shedding::BacklogLimit;
 use crate::domain::window::Offer;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::qos::QoS;
@@ -64,7 +65,7 @@ impl ShardState {
         };
         let bytes = head.len() + payload.as_ref().map_or(0, |payload| payload.len());
         if outbox.output.pending_bytes() + bytes > limit {
-            return self.drop_plain(target);
+            return self.deliver_first_or_drop(target, head, payload);
         }
         if bytes > outbox.packet_bytes_max as usize {
             self.handle().counters.messages_dropped_too_large.add(1);
@@ -82,6 +83,20 @@ impl ShardState {
         self.handle().counters.messages_sent.add(1);
         self.sample_delivered(target.index);
         self.mark_dirty(target.index);
+    }
+
+    /// A client with nothing pending gets a message even while all outboxes together are full.
+    #[cold]
+    fn deliver_first_or_drop(&mut self, target: LocalSlot, head: &[u8], payload: &SharedPayload) {
+        if self.is_exempt_from_total(target) {
+            self.with_configured_limits(|shard| shard.deliver_plain(target, head, payload));
+        } else {
+            self.drop_plain(target);
+        }
+    }
+
+    fn is_exempt_from_total(&mut self, target: LocalSlot) -> bool {
+        self.are_outboxes_full && self.get(target).is_some_and(|outbox| outbox.bytes() == 0)
     }
 
     /// Counts and reports a QoS 0 message that does not fit into a connection's outbox.
@@ -145,6 +160,8 @@ impl ShardState {
     pub(super) fn make_room_or_close(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) {
         if self.drop_expired(target) {
             self.deliver_acknowledged(target, frame);
+        } else if self.is_exempt_from_total(target) {
+            self.with_configured_limits(|shard| shard.deliver_acknowledged(target, frame));
         } else {
             self.close_slow(target);
         }
@@ -164,13 +181,11 @@ impl ShardState {
     /// because newer QoS 0 messages would overtake it in the queue.
     pub fn room_for_retained(&mut self, target: LocalSlot, qos: QoS, bytes: usize) -> Room {
         let (limits, plain_max) = (self.window_limits(), self.plain_limit());
-        if qos != QoS::AtMostOnce && bytes > self.limits.window.bytes_max / 2 {
+        if qos != QoS::AtMostOnce && bytes > self.configured.window.bytes_max / 2 {
             // Live messages would wait behind it until the client has acknowledged everything.
             return Room::Never;
         }
-        if !self.has_memory_for_retained(target, bytes) {
-            return Room::Later;
-        }
+        let are_outboxes_full = self.are_outboxes_full;
         let Some(outbox) = self.get(target) else { return Room::Never };
         let limits = outbox.window_limits(limits);
         let unwritten = outbox.output.pending_bytes();
@@ -184,17 +199,31 @@ impl ShardState {
             let has_identifier = in_flight < in_flight_max;
             (unwritten == 0 && in_flight == 0, has_identifier && queued + bytes <= limits.bytes_max / 2)
         };
-        match fits && unwritten < RETAINED_BYTES_MAX {
-            true => Room::Now,
+        let has_room = fits && unwritten < RETAINED_BYTES_MAX || is_free && are_outboxes_full;
+        match has_room {
+            true if self.spend_on_backlog(target, bytes) => Room::Now,
             false if is_free => Room::Never,
-            false => Room::Later,
+            _ => Room::Later,
         }
     }
 
+    /// Closes a connection whose outbox or queue is full.
+    #[cold]
     pub(super) fn close_slow(&mut self, target: LocalSlot) {
+        let (configured, are_outboxes_full) = (self.configured.window, self.are_outboxes_full);
+        let Some(outbox) = self.get(target) else { return };
+        let limit = match outbox.queued() {
+            (messages, _) if messages >= configured.messages_max => BacklogLimit::QueueMessages,
+            _ if are_outboxes_full => BacklogLimit::OutboxesBytes,
+            _ => BacklogLimit::QueueBytes,
+        };
+        self.close_at_limit(target, limit);
+    }
+
+    pub(super) fn close_at_limit(&mut self, target: LocalSlot, limit: BacklogLimit) {
         let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) else { return };
         // Count the session only once, although more messages may arrive before it closes.
-        if link.request_close(CloseReason::SlowSubscriber) {
+        if link.request_close(CloseReason::SlowSubscriber(limit)) {
             self.handle().counters.sessions_closed_slow.add(1);
         }
     }

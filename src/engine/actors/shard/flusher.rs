@@ -4,19 +4,23 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rookery_background::task;
 
-use super::inbox::Control;
+use super::buffer::OutputBuffer;
+use super::inbox::{Control, InboxContents};
 use super::link::Link;
+use super::pause::PauseReason;
 use super::state::ShardState;
+use super::waiters::ConnectionWork;
 use super::wheel::TICK_MS;
-use crate::actors::address::slot::LocalSlot;
+use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
+use crate::domain::memory::{SMALL_WORK_BYTES, SOCKET_BUFFER_BYTES, UNSENT_BYTES_MAX};
 
 /// How long the packets of a client that has left may take, in ticks (10 s). Its last will waits meanwhile.
 const DEPARTED_TICKS_MAX: u32 = 20;
@@ -49,7 +53,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.time_out_wills();
     shard.resume_publishers();
     shard.resume_slowed();
-    shard.admit_reader();
+    shard.serve_next();
     shard.tick_queueing();
     shard.persistent_shared_subscriptions().tick();
     shard.nodes.refresh();
@@ -70,10 +74,15 @@ impl Future for Flusher {
         shard.handle().register(task.waker());
         shard.woken = true;
         // The flusher serves all connections of the thread, so a panic in one turn must not end it.
-        if catch_unwind(AssertUnwindSafe(|| turn(&mut shard))).is_err() {
-            shard.handle().counters.connection_panics.add(1);
-            shard.collect_dirty();
-            task.waker().wake_by_ref();
+        match catch_unwind(AssertUnwindSafe(|| turn(&mut shard))) {
+            Ok(false) => {}
+            // Tokio wakes a task that yields only after it has polled the sockets, so acknowledgements are read first.
+            Ok(true) => drop(pin!(tokio::task::yield_now()).poll(task)),
+            Err(_panic) => {
+                shard.handle().counters.connection_panics.add(1);
+                shard.collect_dirty();
+                task.waker().wake_by_ref();
+            }
         }
         shard.woken = false;
         Poll::Pending
@@ -82,28 +91,67 @@ impl Future for Flusher {
 
 /// Drains the shard's inbox: delivers the messages and applies the controls that other threads have sent.
 ///
-/// The flusher calls this on each turn. So does a connection whose session starts: its publishes go directly to
-/// subscribers on this shard, and must not overtake the previous session's last will, which may be in the inbox.
-// Inlined, because a call costs 2 to 6 % of the instructions of a message.
-#[inline(always)]
+/// A connection whose session starts calls this: its publishes go directly to subscribers on this shard, and must not
+/// overtake the previous session's last will, which may be in the inbox. So the drain always finishes, and writes to
+/// the sockets whenever it has spent a turn's credit.
 pub fn drain_inbox(shard: &mut ShardState) {
+    finish_arrears(shard);
+    let received = take_inbox(shard);
+    deliver_received(shard, received);
+    finish_arrears(shard);
+}
+
+fn finish_arrears(shard: &mut ShardState) {
+    while let Some(arrears) = shard.arrears.take() {
+        write_early(shard);
+        deliver_received(shard, *arrears);
+    }
+}
+
+#[inline(always)]
+fn take_inbox(shard: &ShardState) -> InboxContents {
     let received = shard.handle().take();
     shard.notify_refused(&received.refused_shards);
-    for batch in &received.batches {
-        shard.deliver_batch(batch);
+    received
+}
+
+/// Delivers messages for at most a turn's credit, and then applies the controls. The rest becomes the shard's arrears.
+// Inlined, because a call costs 2 to 6 % of the instructions of a message.
+#[inline(always)]
+fn deliver_received(shard: &mut ShardState, mut received: InboxContents) {
+    let mut bytes_left = shard.credit.turn_bytes_max;
+    if !received.batches.iter_mut().all(|batch| shard.deliver_batch(batch, &mut bytes_left)) {
+        return keep_arrears(shard, received);
     }
     for control in received.controls {
-        // A panic in one control must not lose the others: some of them keep the whole cluster waiting until they are
-        // done.
-        if catch_unwind(AssertUnwindSafe(|| apply(shard, control))).is_err() {
-            shard.handle().counters.connection_panics.add(1);
-        }
+        apply_guarded(shard, control);
     }
     shard.note_acknowledged(&received.settled);
 }
 
-pub(super) fn turn(shard: &mut ShardState) {
-    drain_inbox(shard);
+#[cold]
+fn keep_arrears(shard: &mut ShardState, mut rest: InboxContents) {
+    rest.batches.retain(|batch| batch.delivered < batch.deliveries.len());
+    let urgent: Vec<_> = rest.controls.extract_if(.., |control| control.is_urgent()).collect();
+    shard.arrears = Some(Box::new(rest));
+    for control in urgent.into_iter().chain(shard.handle().take_urgent()) {
+        apply_guarded(shard, control);
+    }
+}
+
+/// A panic in one control must not lose the others: some of them keep the whole cluster waiting until they are done.
+#[inline]
+fn apply_guarded(shard: &mut ShardState, control: Control) {
+    if catch_unwind(AssertUnwindSafe(|| apply(shard, control))).is_err() {
+        shard.handle().counters.connection_panics.add(1);
+    }
+}
+
+/// Returns whether work is left for another turn.
+pub(super) fn turn(shard: &mut ShardState) -> bool {
+    let had_arrears = shard.arrears.is_some();
+    let received = shard.arrears.take().map_or_else(|| take_inbox(shard), |arrears| *arrears);
+    deliver_received(shard, received);
     let was_congested = shard.congested();
     shard.hand_over();
     shard.ship();
@@ -115,16 +163,56 @@ pub(super) fn turn(shard: &mut ShardState) {
         shard.wake_all();
         shard.resume_handovers();
     }
+    write_dirty(shard);
+    // The inbox's wake-ups had no effect while the shard had arrears.
+    shard.end_turn() || had_arrears || shard.arrears.is_some()
+}
+
+/// Writes in the middle of a turn that has spent its credit, but cannot stop.
+#[cold]
+pub fn write_early(shard: &mut ShardState) {
+    // Only the flusher may clear `congested`, because it also wakes the connections.
+    if !shard.congested() {
+        shard.hand_over();
+    }
+    write_dirty(shard);
+    shard.credit.turn_bytes = 0;
+    shard.wake_flusher();
+}
+
+#[inline(always)]
+fn write_dirty(shard: &mut ShardState) {
     // Check the lease after all packets are handled, and before any acknowledgement is written.
     shard.check_lease();
     let mut dirty = std::mem::take(&mut shard.dirty);
     for index in dirty.drain(..) {
-        write(shard, index);
+        if !shard.outbox_at(index).output.begins_with_broadcast() || spend_on_write(shard, index) {
+            write(shard, index);
+        }
     }
     // Reuse the allocation, unless connections became dirty during the writes.
     if shard.dirty.is_empty() {
         shard.dirty = dirty;
     }
+}
+
+/// Charges the kernel's copy of a broadcast. If there is no credit, the connection is written when there is.
+#[inline(never)]
+fn spend_on_write(shard: &mut ShardState, index: u32) -> bool {
+    let outbox = shard.outbox_at(index);
+    let target = LocalSlot { index, generation: outbox.generation };
+    let bytes = outbox.output.pending_bytes().min(2 * UNSENT_BYTES_MAX as usize);
+    // Refilling a socket that was full takes no additional memory.
+    if outbox.link.as_ref().is_none_or(|link| link.write_blocked.get()) {
+        return true;
+    }
+    if bytes <= SMALL_WORK_BYTES || shard.may_spend(target, ConnectionWork::Write, bytes) {
+        shard.spend(target, ConnectionWork::Write, bytes);
+        return true;
+    }
+    shard.outbox_at(index).dirty = false;
+    shard.list_holder(index);
+    false
 }
 
 fn apply(shard: &mut ShardState, control: Control) {
@@ -160,6 +248,8 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::SharedSubscriptionChanged(id) => shard.persistent_shared_subscriptions().update_members(id),
         Control::Taken(page) => shard.persistent_shared_subscriptions().take_page(*page),
         Control::Fed(target, page) => shard.fed(target, page),
+        Control::PageDropped(target, bytes) => shard.feeds().await_credit(target, bytes),
+        Control::FetchAgain(target, promise) => shard.feeds().fetch_again(target, promise),
         Control::NoBacklog(target, consumed_through) => {
             shard.feeds().note_no_backlog(target, consumed_through)
         }
@@ -187,9 +277,16 @@ fn apply(shard: &mut ShardState, control: Control) {
             let _ = reply.send(());
         }
         Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
-        Control::Memory(memory, budget) => {
-            shard.fit_into_memory(memory);
-            shard.spend_read_budget(memory, budget);
+        Control::Census(reply) => {
+            // The requester may have stopped waiting.
+            let _ = reply.send(shard.take_census());
+        }
+        Control::Memory(verdict) => shard.follow_verdict(verdict),
+        Control::AwaitsMemory(target) => {
+            if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
+                link.awaits_memory.set(link.is_paused_for(PauseReason::Subscriptions));
+                link.wake();
+            }
         }
         Control::RouteLimits(limits) => {
             shard.routes.maintain(limits, crate::clock::uptime_s());
@@ -244,6 +341,9 @@ fn write_output(shard: &mut ShardState, index: u32) {
     if let Some(presence) = &outbox.presence {
         presence.sent(written);
     }
+    if !outbox.is_listed && (outbox.acknowledgements.is_some() || result.is_pending()) {
+        shard.list_holder(index);
+    }
     shard.note_written(written);
     shard.sample_written(index, written);
     link.write_blocked.set(result.is_pending());
@@ -276,9 +376,20 @@ fn discard_output(shard: &mut ShardState, index: u32) {
 }
 
 /// Writes as much output as the socket accepts without blocking. Used just before a connection closes.
-pub fn write_now(shard: &mut ShardState, slot: crate::actors::address::slot::OutboxSlot) {
+pub fn write_now(shard: &mut ShardState, slot: OutboxSlot) {
     let may_serve = shard.check_lease();
     if shard.get(LocalSlot::from(slot)).is_some_and(|outbox| may_serve || !outbox.is_live()) {
         write(shard, slot.index);
     }
+}
+
+/// Takes the output that the socket of a closing connection has not accepted, if the node has the memory to deliver it.
+pub fn take_unwritten(shard: &mut ShardState, slot: OutboxSlot) -> Option<OutputBuffer> {
+    if shard.is_fenced() || shard.is_short_of_memory() {
+        return None;
+    }
+    let output = std::mem::take(&mut shard.get(slot.into())?.output);
+    shard.note_lost(output.pending_bytes());
+    shard.charge(output.pending_bytes().min(SOCKET_BUFFER_BYTES));
+    Some(output)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::weight::share_of;
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
@@ -69,6 +70,11 @@ impl AcknowledgedFrame {
     /// The size of the whole packet, in bytes.
     pub fn bytes(&self) -> usize {
         self.head.len() + self.payload.as_ref().map_or(0, |payload| payload.len())
+    }
+
+    /// The size of the packet, and this frame's part of the memory that the packet takes.
+    pub(super) fn bytes_and_weight(&self) -> (usize, usize) {
+        (self.bytes(), share_of(&self.head) + self.payload.as_ref().map_or(0, share_of))
     }
 
     /// The same packet with QoS 1 or 2.

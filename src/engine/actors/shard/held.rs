@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
+use super::weight::{extrapolated_weight, share_of};
 use crate::domain::window::WindowMessage as _;
 
 /// The messages held for one connection.
@@ -36,6 +37,18 @@ impl Held {
     /// The total size of the held messages.
     pub fn bytes(&self) -> usize {
         self.plain_bytes + self.acknowledged_bytes
+    }
+
+    /// An estimate of the memory that closing the connection would free.
+    pub(super) fn weight(&self) -> usize {
+        let sample = self.messages.iter().map(|message| match message {
+            HeldMessage::Plain(head, None) => (head.len(), head.len()),
+            HeldMessage::Plain(head, Some(payload)) => {
+                (head.len() + payload.len(), head.len() + share_of(payload))
+            }
+            HeldMessage::Acknowledged(frame) => frame.bytes_and_weight(),
+        });
+        self.messages.capacity() * size_of::<HeldMessage>() + extrapolated_weight(self.bytes(), sample)
     }
 
     /// The number and total size of the held QoS 1 and 2 messages.

@@ -13,9 +13,9 @@ use tokio::sync::{Notify, oneshot};
 
 use super::counters::{Counter, ShardCounters};
 use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
+use super::holders::{MemoryVerdict, ShardCensus};
 use super::meter::MeterPage;
 use super::pause::PauseReason;
-use super::read_budget::ReadBudget;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::client_trace::ClientTrace;
 use crate::actors::client_trace::event::TracedClient;
@@ -24,10 +24,10 @@ use crate::actors::forward::Ticket;
 use crate::actors::message::AssignedMessage;
 use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
-use crate::budget::MemoryBudget;
+use crate::budget::{MemoryBudget, MemoryPromise};
 use crate::domain::catalog::{Catalog, WillFate};
 use crate::domain::device_command::Handover;
-use crate::domain::memory::MemoryUse;
+use crate::domain::memory::DELIVERY_BYTES;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
 use crate::mqtt::packet::burst::Burst;
@@ -73,6 +73,20 @@ pub enum Delivery {
     Assigned(AcknowledgedFrame, Option<LocalSlot>),
 }
 
+impl Delivery {
+    /// The credit that the copies for all subscribers need.
+    #[inline]
+    pub(super) fn fan_out_bytes(&self) -> usize {
+        let (copied_bytes, subscribers) = match self {
+            Self::Plain { start, end, targets, .. } => (end - start, targets.len()),
+            Self::Burst { position, targets, .. } => (position.len(), targets.len()),
+            Self::Acknowledged { frame, targets } => (frame.head.len(), targets.len()),
+            Self::Assigned(frame, _) => (frame.head.len(), 1),
+        };
+        subscribers * (copied_bytes + DELIVERY_BYTES)
+    }
+}
+
 /// Messages for one shard, collected by another thread during one turn of its loop.
 #[derive(Debug, Default)]
 pub struct ShardBatch {
@@ -84,12 +98,19 @@ pub struct ShardBatch {
     pub shared_bytes: usize,
     /// The index and read time of the delivery whose latency is being sampled.
     pub followed: Option<(usize, Instant)>,
+    /// How many of the deliveries the receiving shard has made.
+    pub delivered: usize,
 }
 
 impl ShardBatch {
     /// Bytes of the batch, for the limit.
     pub fn bytes(&self) -> usize {
         self.arena.len() + self.shared_bytes
+    }
+
+    /// The credit that the remaining deliveries need.
+    pub(super) fn fan_out_bytes(&self) -> usize {
+        self.deliveries[self.delivered..].iter().map(Delivery::fan_out_bytes).sum()
     }
 
     /// Whether there is nothing to deliver.
@@ -210,6 +231,10 @@ pub enum Control {
     Command(Arc<Handover>),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
+    /// A page of this many bytes has arrived while the node had no credit.
+    PageDropped(LocalSlot, usize),
+    /// There is credit for the page that was dropped.
+    FetchAgain(LocalSlot, MemoryPromise),
     /// A resumed session's queue is empty. Carries the log index up to which its partition had consumed the spool.
     NoBacklog(LocalSlot, Option<u64>),
     /// The thread has polled its sockets, so the next round of paced work can start.
@@ -232,8 +257,12 @@ pub enum Control {
     Ping(oneshot::Sender<()>),
     /// Start tracing the connection.
     Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
-    /// The node has measured its memory, and renewed its read budget.
-    Memory(MemoryUse, Arc<ReadBudget>),
+    /// Requests what the shard's connections hold.
+    Census(oneshot::Sender<ShardCensus>),
+    /// The node has measured its memory, and renewed its budget.
+    Memory(MemoryVerdict),
+    /// The connection's SUBACK waits for memory.
+    AwaitsMemory(LocalSlot),
     /// The current limits of the shard's route cache.
     RouteLimits(RouteLimits),
     /// A shard that could not take a batch has caught up: try again.
@@ -242,6 +271,13 @@ pub enum Control {
     Continue,
     /// The load of a link to another node has changed: check again.
     LinkChanged,
+}
+
+impl Control {
+    /// Whether the control must not wait for the messages before it, because it decides how fast they are delivered.
+    pub(super) fn is_urgent(&self) -> bool {
+        matches!(self, Self::Census(_) | Self::Memory(_) | Self::NextRound)
+    }
 }
 
 /// What a partition has committed for a connection.
@@ -326,6 +362,8 @@ pub struct ShardHandle {
     pub budget: Arc<MemoryBudget>,
     /// The size of the shard's route cache at the last [`Control::RouteLimits`].
     pub route_bytes: Counter,
+    /// The memory of the shard's outboxes at the last [`Control::Census`].
+    pub buffered_bytes: Counter,
     /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
     pub delivery_times: Histogram,
     /// Latency from shipping QoS 1 messages to another node until it acknowledges them; sampled.
@@ -418,6 +456,16 @@ impl ShardHandle {
     /// Registers the task that the next hand-over wakes. Must be called before [`Self::take`].
     pub fn register(&self, waker: &std::task::Waker) {
         self.waker.register(waker);
+    }
+
+    /// The credit that the messages in the inbox need.
+    pub(super) fn fan_out_bytes(&self) -> usize {
+        self.pending.lock().batches.iter().map(ShardBatch::fan_out_bytes).sum()
+    }
+
+    /// Takes only the [urgent](Control::is_urgent) controls.
+    pub(super) fn take_urgent(&self) -> Vec<Control> {
+        self.pending.lock().controls.extract_if(.., |control| control.is_urgent()).collect()
     }
 
     /// Drains the inbox.

@@ -6,8 +6,10 @@ use std::task::Waker;
 
 use super::buffer::Transport;
 use super::pause::PauseReason;
+use super::waiters::{ConnectionWork, CreditClaim};
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
+use crate::actors::read_ahead::ReadAhead;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
@@ -47,14 +49,14 @@ pub enum ReadTurn {
     Given,
 }
 
-/// The state of an incomplete packet that counts against the node's read budget.
+/// The state of an incomplete packet that needs credit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LargePacket {
     /// The connection is not in the middle of a large packet.
     None,
     /// The packet is charged as it arrives.
     Arriving { since_tick: u32 },
-    /// The budget is exhausted, and the connection is not read.
+    /// There is no credit, and the connection is not read.
     Waiting,
     /// The rest of the packet has been charged, and may be read.
     Admitted { since_tick: u32 },
@@ -71,7 +73,7 @@ pub struct Link {
     pub transport: RefCell<Box<dyn Transport>>,
     /// Wakes the connection's task; set by every poll of its read stream.
     waker: RefCell<Option<Waker>>,
-    /// While set, nothing is read.
+    /// While set, nothing is handled.
     paused: Cell<Option<PauseReason>>,
     /// Once set, nothing more is read or handled: the connection closes after its pending PUBACKs.
     pub is_draining: Cell<bool>,
@@ -96,6 +98,12 @@ pub struct Link {
     pub tail: RefCell<Vec<u8>>,
     /// The state of the packet at the start of `tail`.
     pub large_packet: Cell<LargePacket>,
+    /// The packets before `tail`, while the connection is read ahead.
+    pub ahead: RefCell<Option<Box<ReadAhead>>>,
+    /// Set while a SUBACK waits for memory.
+    pub awaits_memory: Cell<bool>,
+    /// The credit of each kind of [`ConnectionWork`].
+    claims: [Cell<CreditClaim>; 3],
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
     /// A write has failed, so the client has left. Output is discarded, but what the client has sent is still read.
@@ -132,6 +140,9 @@ impl Link {
             close: RefCell::new(None),
             tail: RefCell::new(Vec::new()),
             large_packet: Cell::new(LargePacket::None),
+            ahead: RefCell::new(None),
+            awaits_memory: Cell::new(false),
+            claims: Default::default(),
             write_blocked: Cell::new(false),
             is_unwritable: Cell::new(false),
             has_input_ended: Cell::new(false),
@@ -162,6 +173,30 @@ impl Link {
     /// Calls `note` if the current packet is traced, and returns whether it is.
     pub fn note_traced(&self, note: impl FnOnce(&mut PacketNotes)) -> bool {
         self.with_tap(|tap| tap.notes.as_mut().map(note)).flatten().is_some()
+    }
+
+    pub(super) fn claim(&self, work: ConnectionWork) -> &Cell<CreditClaim> {
+        &self.claims[work as usize]
+    }
+
+    /// Whether this work of the connection waits for credit.
+    pub(super) fn is_waiting_for(&self, work: ConnectionWork) -> bool {
+        self.claim(work).get() == CreditClaim::Waiting
+    }
+
+    /// Whether the connection is in a pause that can last long, and during which it should be read.
+    pub fn should_read_ahead(&self) -> bool {
+        self.paused.get().is_some_and(|reason| reason.reads_ahead() || self.awaits_memory.get())
+    }
+
+    #[inline]
+    pub fn is_reading_ahead(&self) -> bool {
+        self.ahead.borrow().is_some()
+    }
+
+    /// Calls `act` if the connection is read ahead.
+    pub fn with_ahead<T>(&self, act: impl FnOnce(&mut ReadAhead) -> T) -> Option<T> {
+        self.ahead.borrow_mut().as_deref_mut().map(act)
     }
 
     /// Registers the waker of the connection's task.
@@ -202,9 +237,9 @@ impl Link {
     }
 
     /// Whether a backlog may be sent now. A pause normally stops that too, because a SUBACK must precede its messages.
-    /// No SUBSCRIBE is under way while responses wait for the backlog.
+    /// No SUBSCRIBE is under way while responses wait for the backlog, or while a PUBLISH waits.
     pub fn may_send_backlog(&self) -> bool {
-        let is_stopped = self.is_paused() || self.is_draining.get();
+        let is_stopped = self.paused.get().is_some_and(|it| !it.reads_ahead()) || self.is_draining.get();
         !self.is_unwritable.get() && (!is_stopped || self.responses.get() != ResponseGate::Open)
     }
 
@@ -280,6 +315,7 @@ impl Link {
     pub fn resume(&self, reason: PauseReason) {
         if self.paused.get().is_none_or(|awaited| awaited == reason) {
             self.paused.set(None);
+            self.awaits_memory.set(false);
             self.wake_for_tail();
         }
     }

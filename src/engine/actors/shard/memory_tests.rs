@@ -1,23 +1,28 @@
-//! Tests how a shard reads large packets and sends retained messages while memory is short.
+//! Tests how shards spend the memory budget, and whom they shed.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 
+use super::census::{BACKLOG_TICKS_MAX, PACKET_TICKS_MAX};
 use super::delivery::Room;
-use super::frame::encode_acknowledged;
-use super::link::{LargePacket, Link};
-use super::read_budget::ReadBudget;
-use super::shedding::PACKET_TICKS_MAX;
-use super::{OutboxLimits, ShardState, shards};
+use super::flusher::{drain_inbox, turn};
+use super::frame::{AcknowledgedFrame, encode_acknowledged};
+use super::inbox::ShardBatch;
+use super::link::Link;
+use super::pause::PauseReason;
+use super::waiters::ConnectionWork;
+use super::{Control, OutboxLimits, ShardState, shards};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
+use crate::actors::memory_control::NodeCensus;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
-use crate::actors::shard::pause::PauseReason;
+use crate::actors::space::traffic::{Presence, Traffic};
 use crate::domain::memory::{LARGE_PACKET_BYTES, MemoryUse};
+use crate::domain::shedding::BacklogLimit;
 use crate::domain::window::WindowLimits;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -25,8 +30,6 @@ use crate::mqtt::qos::QoS;
 const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 8 << 20,
     window: WindowLimits { in_flight_messages_max: 1000, messages_max: 1000, bytes_max: 16 << 20 },
-    shard_bytes_max: 1 << 30,
-    overloaded_bytes_max: 64 * 1024,
     redelivery_ticks: 0,
     qos2_in_flight_messages_max: 20,
 };
@@ -35,41 +38,72 @@ const LIMITS: OutboxLimits = OutboxLimits {
 const HEADER: [u8; 4] = [0x32, 0x80, 0x80, 0x08];
 const PACKET_BYTES: usize = HEADER.len() + 128 * 1024;
 
-/// A node of 100 MB. Its smallest read budget is 250 kB, or two packets.
+/// A node of 100 MB, whose sockets take 64 bytes. From 75 MB on, its credit is at most 750 kB.
 struct SmallNode {
     shard: ShardState,
-    budget: Arc<ReadBudget>,
+    outboxes_bytes_max: u64,
+    peers: Vec<tokio::io::DuplexStream>,
 }
 
 type TestClient = (LocalSlot, Rc<Link>);
 
+fn frame(bytes: usize) -> AcknowledgedFrame {
+    let payload = vec![7; bytes];
+    let message = OutgoingMessage::new(&payload, Properties::EMPTY, QoS::AtLeastOnce);
+    encode_acknowledged(&mut Vec::new(), "a", &message, &PacketOptions::default(), false)
+}
+
+fn count_closed(clients: &[TestClient], reason: &CloseReason) -> usize {
+    clients.iter().filter(|(_, link)| link.take_close().as_ref() == Some(reason)).count()
+}
+
 impl SmallNode {
-    fn new(used_percent: u64) -> Self {
+    fn new() -> Self {
         let shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(1 << 20));
-        let mut node = Self { shard, budget: Arc::default() };
-        node.measure(used_percent, 0);
-        node
+        Self { shard, outboxes_bytes_max: 1 << 30, peers: Vec::new() }
     }
 
-    fn measure(&mut self, used_percent: u64, snapshot_bytes: u64) {
+    /// Takes a census, renews the budget, and lets the shard use it.
+    async fn measure(&mut self, used_percent: u64) {
         let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
-        self.budget.renew(memory, snapshot_bytes);
-        self.shard.fit_into_memory(memory);
-        self.shard.spend_read_budget(memory, Arc::clone(&self.budget));
+        let shards = self.shard.shards().clone();
+        let (census, _) = tokio::join!(biased; NodeCensus::take(&shards), async { self.turn() });
+        census.renew_budget(&shards, memory, 0, self.outboxes_bytes_max);
+        self.turn();
     }
 
-    fn client(&mut self) -> TestClient {
-        let link = Rc::new(Link::new(Box::new(tokio::io::duplex(64).1)));
-        link.is_live.set(true);
-        (self.shard.insert(Rc::clone(&link)).into(), link)
+    /// As in the flusher, Tokio's cooperative budget does not apply.
+    fn turn(&mut self) -> bool {
+        tokio::task::unconstrained(async { turn(&mut self.shard) }).now_or_never().unwrap()
     }
 
-    /// A client whose first `bytes` of a large packet have been read.
-    fn sender(&mut self, bytes: usize) -> TestClient {
-        let (target, link) = self.client();
-        *link.tail.borrow_mut() = [&HEADER[..], &vec![0; bytes - HEADER.len()]].concat();
-        self.shard.charge_incomplete_packet(&link, bytes);
-        (target, link)
+    fn pass_ticks(&mut self, ticks: u32) {
+        (0..ticks).for_each(|_| drop(self.shard.wheel.advance()));
+    }
+
+    fn exhaust_credit(&mut self) {
+        self.shard.charge(100_000_000);
+    }
+
+    fn clients(&mut self, count: usize) -> Vec<TestClient> {
+        let mut connect = || {
+            let (near, far) = tokio::io::duplex(64);
+            self.peers.push(far);
+            let link = Rc::new(Link::new(Box::new(near)));
+            link.is_live.set(true);
+            (self.shard.insert(Rc::clone(&link)).into(), link)
+        };
+        (0..count).map(|_| connect()).collect()
+    }
+
+    /// Clients whose first `bytes` of a large packet have been read.
+    fn senders(&mut self, count: usize, bytes: usize) -> Vec<TestClient> {
+        let clients = self.clients(count);
+        for (target, link) in &clients {
+            *link.tail.borrow_mut() = [&HEADER[..], &vec![0; bytes - HEADER.len()]].concat();
+            self.shard.note_unhandled(*target, link);
+        }
+        clients
     }
 
     fn readable(&mut self, (target, link): &TestClient) -> Option<usize> {
@@ -80,101 +114,175 @@ impl SmallNode {
         clients.iter().filter(|client| self.readable(client).is_some()).count()
     }
 
-    /// Sends retained messages until the client has no room, and returns how many.
-    fn send_retained(&mut self, target: LocalSlot) -> usize {
-        let message = OutgoingMessage::new(&[7; 20_000], Properties::EMPTY, QoS::AtLeastOnce);
-        let frame = encode_acknowledged(&mut Vec::new(), "a", &message, &PacketOptions::default(), true);
-        for sent in 0..1000 {
-            match self.shard.room_for_retained(target, QoS::AtLeastOnce, 100_000) {
-                Room::Now => self.shard.deliver_acknowledged(target, &frame),
-                Room::Later => return sent,
-                Room::Never => panic!("a retained message is left out"),
-            }
-            // The socket takes everything.
-            let output = std::mem::take(&mut self.shard.get(target).unwrap().output);
-            self.shard.note_written(output.pending_bytes());
-        }
-        1000
+    fn broadcast(&mut self, clients: &[TestClient], bytes: usize) {
+        let frame = frame(bytes);
+        clients.iter().for_each(|(target, _)| self.shard.deliver_acknowledged(*target, &frame));
+    }
+
+    fn sent_messages(&self) -> u64 {
+        self.shard.handle().counters.messages_sent.get()
     }
 }
 
-#[test]
-fn a_healthy_node_reads_without_limit_and_measures_again_once_it_has_spent_its_budget() {
-    let mut node = SmallNode::new(10);
-    node.measure(10, u64::MAX);
-    let senders: Vec<_> = (0..150).map(|_| node.sender(128 * 1024)).collect();
-    assert!(senders.iter().all(|sender| node.readable(sender) == Some(usize::MAX)));
-    assert!(node.budget.until_exhausted().now_or_never().is_none());
-    node.shard.charge_large_packet(senders[0].0, 1 << 20);
-    assert!(node.budget.until_exhausted().now_or_never().is_some());
+/// A payload counted once for each subscriber, so healthy ones were closed for memory that was not in use.
+#[tokio::test]
+async fn a_shared_payload_is_weighed_once_and_idle_connections_are_not_visited() {
+    let mut node = SmallNode::new();
+    let clients = node.clients(1000);
+    node.broadcast(&clients[..200], 200_000);
+    node.turn();
+    node.measure(80).await;
+    assert!((200_000..600_000).contains(&node.shard.handle().buffered_bytes.get()));
+    assert_eq!(node.shard.holders.len(), 200);
+    node.pass_ticks(PACKET_TICKS_MAX);
+    node.measure(80).await;
+    assert!(clients.iter().all(|(_, link)| !link.is_closing()));
+}
+
+/// The kernel's copies of a broadcast could exceed a container's limit.
+#[tokio::test]
+async fn a_broadcast_is_written_only_with_credit() {
+    let mut node = SmallNode::new();
+    let clients = node.clients(100);
+    let written = || clients.iter().filter(|(_, link)| link.write_blocked.get()).count();
+    node.measure(80).await;
+    node.broadcast(&clients, 200_000);
+    while node.turn() {}
+    assert_eq!(written(), 12);
+    // The sockets of the first clients count until they drain, or have stalled.
+    for _ in 0..30 {
+        node.measure(80).await;
+    }
+    assert!((55..70).contains(&written()), "{}", written());
+    node.pass_ticks(PACKET_TICKS_MAX);
+    for _ in 0..30 {
+        node.measure(80).await;
+    }
+    assert_eq!(written(), 100);
 }
 
 /// A burst was read at any pace, and its publishers were then closed as slow subscribers.
-#[test]
-fn a_burst_is_read_in_order_within_the_budget_while_small_packets_pass() {
-    let mut node = SmallNode::new(91);
-    let (senders, small): (Vec<_>, _) = ((0..40).map(|_| node.sender(8192)).collect(), node.client());
+#[tokio::test]
+async fn large_packets_are_read_in_order_within_the_credit_while_small_ones_pass() {
+    let mut node = SmallNode::new();
+    node.measure(91).await;
+    let (senders, small) = (node.senders(40, 8192), node.clients(1));
+    node.exhaust_credit();
     assert_eq!(node.count_reading(&senders), 0);
     assert!(senders[0].1.is_held_up(), "the keep-alive is suspended");
-    small.1.tail.borrow_mut().extend([0x32, 100, 0]);
-    assert_eq!(node.readable(&small), Some(LARGE_PACKET_BYTES));
+    assert_eq!(node.readable(&small[0]), Some(LARGE_PACKET_BYTES));
     // No admitted sender ever continues, and each measurement admits the next ones.
-    for admitted in [3, 6, 9] {
-        node.measure(91, 0);
+    for admitted in [7, 13, 19] {
+        node.measure(91).await;
         assert_eq!(node.count_reading(&senders), admitted);
     }
-    assert_eq!(node.readable(&senders[8]), Some(PACKET_BYTES - 8192));
-    assert!(senders.iter().all(|(_, link)| !link.is_closing()));
+    assert_eq!(node.readable(&senders[18]), Some(PACKET_BYTES - 8192));
+    node.shard.serve_next();
+    assert_eq!(node.count_reading(&senders), 20, "a tick admits one without credit");
 }
 
-#[test]
-fn only_the_tick_admits_a_sender_while_a_snapshot_or_the_disk_holds_the_budget() {
-    let mut node = SmallNode::new(91);
-    node.measure(91, 250_000);
-    let senders: Vec<_> = (0..9).map(|_| node.sender(8192)).collect();
-    assert_eq!(node.count_reading(&senders), 0);
-    node.measure(91, 250_000);
-    assert_eq!(node.count_reading(&senders), 0);
-    let unhandled = [(); 2].map(|()| node.sender(PACKET_BYTES).1);
-    unhandled.iter().for_each(|link| link.pause(PauseReason::Subscriptions));
-    node.measure(91, 0);
-    assert_eq!(node.count_reading(&senders), 0);
-    node.shard.admit_reader();
-    assert_eq!(node.count_reading(&senders), 1);
+#[tokio::test]
+async fn unfinished_publishes_and_promises_count_against_the_credit() {
+    let mut node = SmallNode::new();
+    let (publisher, budget) = (node.clients(1), Arc::clone(&node.shard.handle().budget));
+    let promise = budget.promise(2_000_000);
+    node.measure(80).await;
+    assert_eq!(budget.credit(), 250_000);
+    drop(promise);
+    node.shard.get(publisher[0].0).unwrap().acknowledgements().unfinished_bytes = 750_000;
+    node.shard.list_holder(publisher[0].0.index);
+    node.measure(80).await;
+    assert_eq!((budget.credit(), node.readable(&publisher[0])), (0, None));
 }
 
-#[test]
-fn incomplete_packets_are_shed_only_if_they_are_overdue_or_memory_is_critical() {
-    let closed = |senders: &[TestClient]| {
-        senders.iter().filter(|(_, link)| link.take_close() == Some(CloseReason::NoMemoryForPacket)).count()
-    };
-    let mut node = SmallNode::new(91);
-    let senders: Vec<_> = (0..40).map(|_| node.sender(100_000)).collect();
-    assert_eq!(node.count_reading(&senders[..20]), 0);
-    node.measure(91, u64::MAX);
-    assert_eq!(closed(&senders), 0);
-    (0..PACKET_TICKS_MAX).for_each(|_| drop(node.shard.wheel.advance()));
-    node.measure(91, u64::MAX);
-    assert_eq!(senders[0].1.large_packet.get(), LargePacket::Waiting);
+#[tokio::test]
+async fn tenants_take_turns_and_a_closed_waiter_is_skipped() {
+    let mut node = SmallNode::new();
+    let (clients, tenants) = (node.clients(5), [(); 2].map(|()| Arc::new(Traffic::default())));
+    node.measure(80).await;
+    node.exhaust_credit();
+    for ((target, link), tenant) in clients.iter().zip([0, 0, 0, 0, 1]) {
+        node.shard.get(*target).unwrap().presence = Some(Presence::new(&tenants[tenant]));
+        assert!(!node.shard.may_spend(*target, ConnectionWork::Publish, 500_000));
+        link.pause(PauseReason::Memory);
+    }
+    node.shard.remove(node.shard.slot(clients[1].0));
+    let paused = || clients.iter().map(|(_, link)| link.is_paused()).collect::<Vec<_>>();
+    node.measure(80).await;
+    assert_eq!(paused(), [false, true, true, true, false]);
+    assert!(node.shard.may_spend(clients[0].0, ConnectionWork::Publish, 500_000));
+    node.shard.spend(clients[0].0, ConnectionWork::Publish, 500_000);
+    assert!(!node.shard.may_spend(clients[0].0, ConnectionWork::Publish, 500_000), "a grant is used once");
+    node.measure(80).await;
+    assert_eq!(paused(), [false, true, false, false, false]);
+}
+
+/// Each connection could buffer 64 KiB of retained messages, whatever the total.
+#[tokio::test]
+async fn without_credit_a_connection_gets_only_one_small_retained_message() {
+    let mut node = SmallNode::new();
+    let target = node.clients(1)[0].0;
+    node.measure(80).await;
+    node.exhaust_credit();
+    assert_eq!(node.shard.room_for_retained(target, QoS::AtLeastOnce, 1000), Room::Now);
+    node.shard.deliver_acknowledged(target, &frame(1000));
+    assert_eq!(node.shard.room_for_retained(target, QoS::AtLeastOnce, 1000), Room::Later);
+    node.measure(80).await;
+    assert_eq!(node.shard.room_for_retained(target, QoS::AtLeastOnce, 1000), Room::Now);
+}
+
+#[tokio::test]
+async fn only_overdue_clients_are_shed_while_memory_is_low() {
+    let mut node = SmallNode::new();
+    let (subscribers, senders) = (node.clients(4), node.senders(40, 100_000));
+    subscribers.chunks(1).for_each(|subscriber| node.broadcast(subscriber, 1_000_000));
+    let shed = CloseReason::SlowSubscriber(BacklogLimit::Memory);
+    node.turn();
+    node.measure(80).await;
+    assert_eq!(count_closed(&subscribers, &shed), 0);
+    node.pass_ticks(BACKLOG_TICKS_MAX);
+    node.measure(74).await;
+    assert_eq!(count_closed(&subscribers, &shed), 0);
+    node.measure(80).await;
+    assert_eq!(count_closed(&subscribers, &shed), 3);
+    subscribers.iter().for_each(|(target, _)| node.shard.remove(node.shard.slot(*target)));
+
+    senders[..20].iter().for_each(|(_, link)| link.pause(PauseReason::Partition));
+    node.pass_ticks(PACKET_TICKS_MAX);
+    node.measure(96).await;
+    let closed = |senders| count_closed(senders, &CloseReason::NoMemoryForPacket);
     assert_eq!((closed(&senders[..20]), closed(&senders[20..])), (0, 5));
-    node.measure(95, 0);
-    assert_eq!(closed(&senders), 25);
 }
 
-/// Retained messages filled a buffer that the node then shed, so a subscriber was closed before it had all of them.
-#[test]
-fn retained_messages_stay_within_the_reduced_buffers() {
-    let mut node = SmallNode::new(10);
-    let (target, _link) = node.client();
-    assert!(node.send_retained(target) > 400, "a healthy node uses half of the queue");
+#[tokio::test]
+async fn above_the_total_limit_only_a_client_without_a_backlog_gets_a_large_message() {
+    let mut node = SmallNode::new();
+    node.outboxes_bytes_max = 500_000;
+    let clients = node.clients(2);
+    node.broadcast(&clients[..1], 1_000_000);
+    node.turn();
+    node.measure(10).await;
+    node.broadcast(&clients, 100_000);
+    let closed = clients.iter().map(|(_, link)| link.take_close()).collect::<Vec<_>>();
+    assert_eq!(closed, [Some(CloseReason::SlowSubscriber(BacklogLimit::OutboxesBytes)), None]);
+    assert_eq!(node.sent_messages(), 2);
+}
 
-    let mut node = SmallNode::new(86);
-    let [first, second, third] = [(); 3].map(|()| node.client());
-    assert_eq!(node.send_retained(first.0), 65);
-    // While the first subscriber does not acknowledge, the others get one message per tick.
-    assert_eq!([second.0, third.0].map(|target| node.send_retained(target)), [1, 0]);
-    drop(node.shard.wheel.advance());
-    assert_eq!(node.send_retained(third.0), 1);
-    node.measure(86, 0);
-    assert!([first, second, third].iter().all(|(_, link)| !link.is_closing()));
+/// A burst from another thread or node was copied for all subscribers before anything was written.
+#[tokio::test]
+async fn the_inbox_is_delivered_in_turns_and_its_controls_follow() {
+    let mut node = SmallNode::new();
+    let clients = node.clients(1000);
+    node.measure(80).await;
+    let (mut batch, targets) = (ShardBatch::default(), clients.iter().map(|(target, _)| *target).collect());
+    (0..20).for_each(|_| batch.push_plain(&[0x30; 1000], &None, &targets));
+    node.shard.handle().push(batch);
+    node.shard.handle().control(Control::Close(clients[0].0, CloseReason::Kicked));
+    assert!(node.turn());
+    assert_eq!(node.sent_messages(), 2000);
+    node.measure(80).await;
+    assert_eq!(node.shard.handle().budget.credit(), 0, "publishers wait for the rest");
+    assert!(node.sent_messages() < 20_000 && !clients[0].1.is_closing());
+    drain_inbox(&mut node.shard);
+    assert!(node.sent_messages() == 20_000 && clients[0].1.is_closing());
 }

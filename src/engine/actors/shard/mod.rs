@@ -20,7 +20,8 @@
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
 //!   lease.
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
-//! - [`large_packets`] pause when the [`read_budget`] is spent, and [`shedding`] frees memory.
+//! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
+//! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
 //! - [`taps`] traces the packets of selected connections.
 //!
 //! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
@@ -33,10 +34,12 @@ mod acknowledgement;
 mod backlog;
 mod batches;
 pub mod buffer;
+mod census;
 mod clean_shared_subscriptions;
 mod commands;
 mod components;
 pub mod counters;
+mod credit;
 mod deadline;
 pub mod delivery;
 mod fence;
@@ -44,9 +47,9 @@ pub mod flusher;
 mod forwarding;
 pub mod frame;
 pub mod held;
+pub mod holders;
 mod holding;
 pub mod inbox;
-mod large_packets;
 pub mod link;
 pub mod meter;
 mod numbering;
@@ -56,16 +59,17 @@ pub mod pause;
 mod persistent_shared_subscriptions;
 mod publish_pace;
 mod queueing;
-pub mod read_budget;
+mod reading;
 mod resumption;
 mod sample;
 mod sampler;
 pub mod sent_wills;
 mod session_feeds;
-mod shedding;
 pub mod state;
 mod taps;
 mod transfer;
+pub mod waiters;
+mod weight;
 pub mod wheel;
 mod wills;
 

@@ -12,6 +12,7 @@ use super::inbox::Inspection;
 use super::link::{Link, ResponseGate};
 use super::meter::ConnectionMeters;
 use super::publish_pace::PublishPace;
+use super::weight::extrapolated_weight;
 use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::Presence;
@@ -87,8 +88,8 @@ pub struct Acknowledgements {
     pub window: Window<AcknowledgedFrame>,
     /// PUBACKs that the client waits for.
     pub pending: VecDeque<PendingAcknowledgement>,
-    /// An estimate of the bytes of the large packets in `pending`.
-    pub large_packet_bytes: usize,
+    /// An estimate of the bytes of the packets in `pending`.
+    pub unfinished_bytes: usize,
     /// The sequence number of the first entry in `pending`. Starts at 0 and wraps around.
     pub first_pending: u32,
     /// The packet IDs of rejected QoS 2 messages, which are free without a PUBREL (MQTT5-4.3.3-9). The connection
@@ -204,6 +205,8 @@ pub struct ConnectionFeed {
     pub epoch: u64,
     /// The request for the next page.
     pub request: Option<PendingRequest>,
+    /// Set while the next page waits for credit.
+    pub awaits_credit: bool,
     /// Whether the first fetch is still lazy.
     pub is_lazy: bool,
     /// Shared by a lazy fetch and the eager one that replaces it, so that only one of them delivers the first page.
@@ -258,6 +261,8 @@ pub struct Outbox {
     pub output: OutputBuffer,
     /// Whether the outbox is in the shard's list of connections to flush.
     pub dirty: bool,
+    /// Whether the next census visits the outbox.
+    pub is_listed: bool,
     /// QoS 1 and 2 in both directions.
     pub acknowledgements: Option<Box<Acknowledgements>>,
     /// Live messages that wait behind a SUBACK and the stored messages that follow it; `None` at all other times.
@@ -285,6 +290,7 @@ impl Outbox {
             wants_problem_information: true,
             output: OutputBuffer::default(),
             dirty: false,
+            is_listed: false,
             acknowledgements: None,
             held: None,
             feed: None,
@@ -322,6 +328,15 @@ impl Outbox {
             + self.held.as_ref().map_or(0, |held| held.bytes())
             + self.acknowledgements.as_ref().map_or(0, |state| state.window.bytes())
             + self.feed.as_ref().map_or(0, |fed| fed.feed.waiting().1)
+    }
+
+    /// An estimate of the memory that closing the connection would free, without the held messages.
+    pub(super) fn sending_weight(&self) -> usize {
+        let of_window = self.acknowledgements.as_ref().map_or(0, |state| {
+            let sample = state.window.frames().map(AcknowledgedFrame::bytes_and_weight);
+            state.window.entry_bytes() + extrapolated_weight(state.window.bytes(), sample)
+        });
+        self.output.weight() + of_window + self.feed.as_ref().map_or(0, |fed| fed.feed.waiting().1)
     }
 
     /// The messages with QoS 1 and 2 that count for the limits of the queue, and their bytes.

@@ -1,4 +1,4 @@
-//! Paces the bulk work of a reconnecting fleet: CONNECTs, SUBACKs and queue pages.
+//! Paces the bulk work of a reconnecting fleet: lost connections, CONNECTs, SUBACKs and queue pages.
 //!
 //! A thread runs tasks in the order in which they become ready, so its other clients would wait behind all that work.
 //! Each *round*, the time between two polls of the sockets, therefore has a small time allowance for it. The allowance
@@ -44,7 +44,7 @@ fn enqueue_step(queue: &mut VecDeque<Paced>) -> oneshot::Receiver<()> {
 impl ShardState {
     /// Charges `cost` to the round, or returns false if its allowance is exhausted. Exhausting it schedules the next
     /// round.
-    fn spend(&mut self, cost: Duration) -> bool {
+    fn spend_time(&mut self, cost: Duration) -> bool {
         let pacing = &mut self.pacing;
         if pacing.exhausted_at.is_some() {
             return false;
@@ -70,7 +70,7 @@ impl ShardState {
                 .and_then(|outbox| outbox.feed.as_ref())
                 .is_some_and(|fed| fed.numbering.is_some());
         let work = Paced::Page(target, page);
-        if self.spend(work.cost()) {
+        if self.spend_time(work.cost()) {
             self.perform(work);
         } else if is_live {
             self.pacing.live.push_back(work);
@@ -79,7 +79,7 @@ impl ShardState {
         }
     }
 
-    /// Whether a connection without a session may read now. If not, it is woken when it may.
+    /// Whether a connection without a session may read now, or a lost one may close. If not, it is woken when it may.
     #[inline(never)]
     pub fn may_read_early(&mut self, target: LocalSlot) -> bool {
         let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) else { return true };
@@ -89,7 +89,7 @@ impl ShardState {
                 link.read_turn.set(ReadTurn::None);
                 true
             }
-            ReadTurn::None if self.spend(STEP) => true,
+            ReadTurn::None if self.spend_time(STEP) => true,
             ReadTurn::None => {
                 link.read_turn.set(ReadTurn::Awaited);
                 self.pacing.newcomers.push_back(target);
@@ -100,12 +100,12 @@ impl ShardState {
 
     /// `None` if a CONNECT step may run now; otherwise a receiver that completes when it may.
     pub fn await_turn(&mut self) -> Option<oneshot::Receiver<()>> {
-        (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.waiting))
+        (!self.spend_time(STEP)).then(|| enqueue_step(&mut self.pacing.waiting))
     }
 
     /// As [`Self::await_turn`], for a SUBACK. One commit of the catalog can release hundreds of SUBACKs.
     pub fn await_suback_turn(&mut self) -> Option<oneshot::Receiver<()>> {
-        (!self.spend(STEP)).then(|| enqueue_step(&mut self.pacing.subacks))
+        (!self.spend_time(STEP)).then(|| enqueue_step(&mut self.pacing.subacks))
     }
 
     /// Starts a round and runs deferred work, after the thread has polled its sockets.
@@ -116,7 +116,7 @@ impl ShardState {
         while let Some(work) =
             self.pacing.live.pop_front_if(|work| self.pacing.allowance >= half + work.cost())
         {
-            self.spend(work.cost());
+            self.spend_time(work.cost());
             self.perform(work);
         }
         // Admitted clients advance twice as fast as new ones, but new ones never wait behind all backlogs.
@@ -134,7 +134,7 @@ impl ShardState {
                 return;
             }
             for work in next.into_iter().flatten() {
-                self.spend(work.cost());
+                self.spend_time(work.cost());
                 self.perform(work);
             }
         }

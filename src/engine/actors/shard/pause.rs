@@ -1,9 +1,10 @@
 //! Why a connection has stopped reading.
 
-/// What a paused connection waits for. A paused connection reads nothing, which keeps its packets in order.
+/// What a paused connection waits for. A paused connection handles nothing, which keeps its packets in order.
 ///
 /// Each reason has one event that ends the pause. The event names its reason, so a late event cannot end a pause for
-/// something else. The lease, the read budget and the limit of pending acknowledgements stop reading without a pause.
+/// something else. The lease, a large packet without credit and the limit of pending acknowledgements stop reading
+/// without a pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PauseReason {
     /// The CONNECT is being decided. Ends with CONNACK.
@@ -25,6 +26,10 @@ pub enum PauseReason {
     EarlierMessages,
     /// The space has too many stored messages waiting for the log. Ends with the connection's turn.
     StoreWindow,
+    /// A client that has left has an unhandled message for the same topic. Ends when its remainder is proposed.
+    Remainder,
+    /// The message has many subscribers, and the shard has no credit. Ends when the shard grants some.
+    Memory,
     /// A partition is congested. Ends when a batch of this shard is applied, or at the tick.
     Partition,
     /// The link to another node is congested. Ends when the link reports a lower load.
@@ -37,5 +42,10 @@ impl PauseReason {
     /// Whether the packet that waits is a PUBLISH.
     pub const fn is_at_publish(self) -> bool {
         !matches!(self, Self::Connect | Self::Subscriptions | Self::Backlog)
+    }
+
+    /// Whether the connection is read ahead meanwhile.
+    pub const fn reads_ahead(self) -> bool {
+        matches!(self, Self::StoreWindow | Self::Remainder | Self::Memory)
     }
 }

@@ -17,6 +17,7 @@ use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::catalog::MailboxStep;
 use crate::domain::pattern::ClientIdValue;
+use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::shared_subscription_feed::{SharedQueuePosition, SharedSubscriptionFeed};
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
@@ -89,6 +90,7 @@ impl PersistentSharedSubscriptions<'_> {
     /// Accepts a page. A page that cannot be decoded counts as lost, so the leader assigns its messages again.
     pub(super) fn take_page(mut self, TakenPage { group, request, page }: TakenPage) {
         let (name, partition, sequence) = request;
+        self.shard.charge(page.as_ref().map_or(0, QueuePage::bytes));
         let tick = self.shard.wheel.now();
         self.with_consumer(group, |consumer| {
             if consumer.feed.peek().is_none() {
@@ -401,9 +403,7 @@ impl PersistentSharedSubscriptions<'_> {
         room: Option<usize>,
     ) {
         let Some(queues) = &self.shard.queueing.queues else { return };
-        for (partition, take) in
-            consumer.feed.requests(room, self.shard.bytes > self.shard.limits.shard_bytes_max)
-        {
+        for (partition, take) in consumer.feed.requests(room, self.shard.is_short_of_memory()) {
             let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
             let request = (take.consumer, partition, take.sequence);
             let on_page =

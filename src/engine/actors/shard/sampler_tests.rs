@@ -14,8 +14,6 @@ use crate::domain::window::WindowLimits;
 const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 100_000,
     window: WindowLimits { in_flight_messages_max: 100, messages_max: 100, bytes_max: 100_000 },
-    shard_bytes_max: 1_000_000,
-    overloaded_bytes_max: 100_000,
     redelivery_ticks: 0,
     qos2_in_flight_messages_max: 20,
 };

@@ -18,7 +18,9 @@ use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
+use crate::budget::MemoryPromise;
 use crate::clock;
+use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::queue::QueueAddress;
 use crate::domain::queue::command::QueueChange;
 use crate::domain::queue::feed::{Feed, FeedReport, FeedStep, NextMessage, QueuePage};
@@ -63,6 +65,7 @@ impl SessionFeeds<'_> {
             connection,
             epoch,
             request: None,
+            awaits_credit: false,
             is_lazy,
             has_first_page: is_lazy.then(Arc::default),
             urgency,
@@ -119,16 +122,21 @@ impl SessionFeeds<'_> {
         self.shard.change_queue(ended.address, ended.epoch, detach, ended.urgency);
     }
 
-    /// Requests the next page, unless messages are still waiting or a request is outstanding.
     fn fetch(&mut self, target: LocalSlot) {
-        let is_memory_low = self.shard.bytes > self.shard.limits.shard_bytes_max;
+        self.fetch_with(target, None);
+    }
+
+    /// Requests the next page, unless messages are still waiting or a request is outstanding. A request can wait for
+    /// days, so the page is charged when it arrives. A large page without credit is dropped, and requested again.
+    fn fetch_with(&mut self, target: LocalSlot, promise: Option<MemoryPromise>) {
+        let is_memory_low = promise.is_some() || self.shard.is_short_of_memory();
         let outbox = self
             .shard
             .outboxes
             .get_mut(target.index as usize)
             .filter(|it| it.generation == target.generation);
-        let Some(fed) = outbox.and_then(|outbox| outbox.feed.as_mut()).filter(|fed| fed.request.is_none())
-        else {
+        let fed = outbox.and_then(|outbox| outbox.feed.as_mut());
+        let Some(fed) = fed.filter(|fed| fed.request.is_none() && !fed.awaits_credit) else {
             return;
         };
         let (Some((from, bytes_max)), Some(queues)) =
@@ -144,10 +152,36 @@ impl SessionFeeds<'_> {
             if has_first_page.is_some_and(|it| it.swap(true, Ordering::Relaxed)) {
                 return;
             }
-            handle.control(
-                page.map_or(Control::Close(target, CloseReason::Internal), |it| Control::Fed(target, it)),
-            );
+            let Some(page) = page else {
+                return handle.control(Control::Close(target, CloseReason::Internal));
+            };
+            let bytes = page.bytes();
+            if promise.is_none() && bytes > SMALL_WORK_BYTES && handle.budget.credit() == 0 {
+                return handle.control(Control::PageDropped(target, bytes));
+            }
+            handle.budget.charge(bytes);
+            handle.control(Control::Fed(target, page));
         }));
+    }
+
+    /// Waits for the credit to fetch a dropped page of `bytes` again.
+    #[cold]
+    pub(super) fn await_credit(self, target: LocalSlot, bytes: usize) {
+        let Some(fed) = self.shard.get(target).and_then(|outbox| outbox.feed.as_mut()) else { return };
+        // The leader has attached the connection, and the queue has a backlog.
+        (fed.is_lazy, fed.has_first_page, fed.request) = (false, None, None);
+        (fed.probe, fed.delivered_through, fed.awaits_credit) = (None, None, true);
+        let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
+        let tenant = self.shard.tenant_of(target);
+        self.shard.promise_later(tenant, bytes, move |it| handle.control(Control::FetchAgain(target, it)));
+    }
+
+    #[cold]
+    pub(super) fn fetch_again(mut self, target: LocalSlot, promise: MemoryPromise) {
+        if let Some(fed) = self.shard.get(target).and_then(|outbox| outbox.feed.as_mut()) {
+            fed.awaits_credit = false;
+            self.fetch_with(target, Some(promise));
+        }
     }
 
     /// Accepts a fetched page.
@@ -170,6 +204,7 @@ impl SessionFeeds<'_> {
         link.backlog.set(BacklogState::Due);
         link.wake();
         self.shard.bytes += fed.feed.waiting().1;
+        self.shard.list_holder(target.index);
     }
 
     /// The next queued message, if the connection can accept one now.
@@ -177,12 +212,13 @@ impl SessionFeeds<'_> {
     /// # Errors
     /// [`BacklogState::Waits`] until the client has room again; [`BacklogState::Over`] until the next page arrives.
     pub fn next_message(mut self, target: LocalSlot) -> Result<NextMessage, BacklogState> {
-        let limits = self.shard.limits.window;
+        let limits = self.shard.configured.window;
         let unwritten_max = self.shard.queued_delivery_limit();
         loop {
             let outbox = self.shard.get(target).ok_or(BacklogState::Over)?;
             let in_flight_max = usize::from(limits.in_flight_messages_max.min(outbox.receive_maximum));
             let has_room = outbox.output.pending_bytes() < unwritten_max;
+            let has_unwritten = !outbox.output.is_empty();
             let in_flight_max = if has_room { in_flight_max.saturating_sub(outbox.queued().0) } else { 0 };
             let step = self.with_feed(target, |feed| feed.step(in_flight_max).ok_or(feed.has_waiting()));
             match step.ok_or(BacklogState::Over)? {
@@ -193,8 +229,12 @@ impl SessionFeeds<'_> {
                     return Err(BacklogState::Waits);
                 }
                 Err(false) => {
-                    self.fetch(target);
                     self.shard.persistent_shared_subscriptions().mark_member_ready(target);
+                    // Small pages need no credit, so without any they must not pile up in the outbox.
+                    if has_unwritten && self.shard.is_short_of_memory() {
+                        return Err(BacklogState::Waits);
+                    }
+                    self.fetch(target);
                     return Err(BacklogState::Over);
                 }
             }

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
-use super::inbox::{ShardBatch, ShardHandle, Shards};
+use super::holders::Holder;
+use super::inbox::{InboxContents, ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
 use super::pause::PauseReason;
-use super::read_budget::ReadBudget;
 use super::sample::Sampler;
 use super::sent_wills::Wills;
+use super::waiters::ShardCredit;
 use super::wheel::Wheel;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
@@ -21,6 +22,8 @@ use crate::actors::message::publisher_route::PublisherRoute;
 use crate::actors::message::route_cache::RouteCache;
 use crate::clock;
 use crate::domain::device_command::Handover;
+use crate::domain::memory::CONNECTION_BYTES;
+use crate::domain::shedding::SMALL_BACKLOG_BYTES;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::window::WindowLimits;
 use crate::store::Lease;
@@ -32,10 +35,6 @@ pub struct OutboxLimits {
     pub plain_bytes_max: usize,
     /// The in-flight window and the queue behind it; a session that exceeds it is closed.
     pub window: WindowLimits,
-    /// Bytes in all outboxes of the shard above which `overloaded_bytes_max` replaces both limits.
-    pub shard_bytes_max: usize,
-    /// The byte limit per connection while the shard is above `shard_bytes_max`.
-    pub overloaded_bytes_max: usize,
     /// Ticks after which an unacknowledged message is sent again; 0 = never within a connection.
     pub redelivery_ticks: u32,
     /// The maximum of open QoS 2 exchanges toward a persistent session whose MQTT version has no Receive Maximum.
@@ -77,19 +76,18 @@ pub struct ShardState {
     pub(super) lease: Option<Lease>,
     /// Whether the lease had expired at the last check.
     pub(super) fenced: bool,
+    /// The limits in force. They are lower than `configured` while `are_outboxes_full`.
     pub(super) limits: OutboxLimits,
-    /// The value of `limits.shard_bytes_max` while the node has enough free memory.
-    pub(super) configured_bytes_max: usize,
-    /// Large retained messages are sent only while all outboxes together stay below this.
-    pub(super) retained_bytes_max: usize,
-    /// The last tick in which a retained message was sent above `retained_bytes_max`.
-    pub(super) retained_excess_tick: Option<u32>,
-    /// The node's budget for reading large packets.
-    pub(super) read_budget: Arc<ReadBudget>,
-    /// The connections that wait for `read_budget`, in order of arrival.
-    pub(super) waiting_readers: VecDeque<LocalSlot>,
+    pub(super) configured: OutboxLimits,
+    /// Whether all outboxes of the node together exceed their limit.
+    pub(super) are_outboxes_full: bool,
+    pub(super) credit: ShardCredit,
+    /// The connections that the next census visits.
+    pub(super) holders: Vec<Holder>,
+    /// What the last turn has left of the inbox's contents.
+    pub(super) arrears: Option<Box<InboxContents>>,
     pub(super) shards: Shards,
-    /// Bytes in all outboxes.
+    /// Bytes in all outboxes. A shared payload counts for each of them.
     pub(super) bytes: usize,
     /// Samples the delivery latency.
     pub(super) sampler: Sampler,
@@ -132,11 +130,11 @@ impl ShardState {
             lease: None,
             fenced: false,
             limits,
-            configured_bytes_max: limits.shard_bytes_max,
-            retained_bytes_max: limits.shard_bytes_max / 2,
-            retained_excess_tick: None,
-            read_budget: Arc::default(),
-            waiting_readers: VecDeque::new(),
+            configured: limits,
+            are_outboxes_full: false,
+            credit: ShardCredit::default(),
+            holders: Vec::new(),
+            arrears: None,
             shards,
             bytes: 0,
             sampler: Sampler::default(),
@@ -209,6 +207,7 @@ impl ShardState {
         outbox.deadlines.last_read_tick = tick;
         let generation = outbox.generation;
         self.schedule_check(LocalSlot { index, generation }, 1);
+        self.charge(CONNECTION_BYTES as usize);
         let counters = &self.handle().counters;
         counters.connections_open.add(1);
         counters.connections_accepted.add(1);
@@ -289,7 +288,7 @@ impl ShardState {
     /// without reading. Other clients stay below it: QoS 0 messages have their own limit, and the window limits
     /// unacknowledged messages, even if they are sent twice.
     pub(super) fn output_limit(&self) -> usize {
-        self.limits.plain_bytes_max + 2 * self.limits.window.bytes_max
+        self.configured.plain_bytes_max + 2 * self.configured.window.bytes_max
     }
 
     /// Delivery from a queue pauses while the connection has this many unwritten bytes.
@@ -299,19 +298,28 @@ impl ShardState {
     }
 
     pub(super) fn plain_limit(&self) -> usize {
-        if self.bytes > self.limits.shard_bytes_max {
-            self.limits.overloaded_bytes_max
-        } else {
-            self.limits.plain_bytes_max
-        }
+        self.limits.plain_bytes_max
     }
 
     pub(super) fn window_limits(&self) -> WindowLimits {
-        let mut limits = self.limits.window;
-        if self.bytes > self.limits.shard_bytes_max {
-            limits.bytes_max = limits.bytes_max.min(self.limits.overloaded_bytes_max);
-        }
-        limits
+        self.limits.window
+    }
+
+    /// While all outboxes together are full, no backlog may grow beyond a small one.
+    pub(super) fn set_outboxes_full(&mut self, are_full: bool) {
+        let bytes_max = if are_full { SMALL_BACKLOG_BYTES as usize } else { usize::MAX };
+        self.limits.plain_bytes_max = self.configured.plain_bytes_max.min(bytes_max);
+        self.limits.window.bytes_max = self.configured.window.bytes_max.min(bytes_max);
+        self.are_outboxes_full = are_full;
+    }
+
+    /// Runs `deliver` with each connection's configured limits, even if all outboxes together are full.
+    pub fn with_configured_limits<T>(&mut self, deliver: impl FnOnce(&mut Self) -> T) -> T {
+        let are_full = self.are_outboxes_full;
+        self.set_outboxes_full(false);
+        let result = deliver(self);
+        self.set_outboxes_full(are_full);
+        result
     }
 
     /// Pauses a connection that exceeds its publish rate until the next tick.

@@ -23,6 +23,7 @@ use crate::domain::id::BrokerId;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
+use crate::domain::shedding::BacklogLimit;
 use crate::domain::stamp::Stamp;
 use crate::domain::window::WindowLimits;
 use crate::mqtt::packet::burst::Burst;
@@ -35,8 +36,6 @@ use crate::store::{EffectGuard, Effects, Lease, Urgency};
 pub(super) const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 1000,
     window: WindowLimits { in_flight_messages_max: 2, messages_max: 4, bytes_max: 1000 },
-    shard_bytes_max: 100_000,
-    overloaded_bytes_max: 1000,
     redelivery_ticks: 0,
     qos2_in_flight_messages_max: 20,
 };
@@ -148,7 +147,11 @@ fn expired_messages_make_room_in_the_queue_and_among_the_held_ones() {
         assert_eq!(link.take_close(), None);
         assert_eq!(shard.handle().counters.messages_dropped_expired.get(), expired);
         shard.deliver_acknowledged(target, &expiring(9));
-        assert_eq!(link.take_close(), Some(CloseReason::SlowSubscriber), "the others still count");
+        assert_eq!(
+            link.take_close(),
+            Some(CloseReason::SlowSubscriber(BacklogLimit::QueueMessages)),
+            "the others still count"
+        );
         shard.remove(slot);
         assert_eq!(shard.bytes, 0);
     }

@@ -97,8 +97,16 @@ impl ShardState {
         }
     }
 
-    pub(super) fn deliver_batch(&mut self, batch: &ShardBatch) {
-        for (position, delivery) in batch.deliveries.iter().enumerate() {
+    /// Delivers messages until they have cost `bytes_left`. Returns whether the batch is finished.
+    pub(super) fn deliver_batch(&mut self, batch: &mut ShardBatch, bytes_left: &mut usize) -> bool {
+        for (position, delivery) in batch.deliveries.iter().enumerate().skip(batch.delivered) {
+            if *bytes_left == 0 {
+                batch.delivered = position;
+                return false;
+            }
+            let bytes = delivery.fan_out_bytes();
+            *bytes_left = bytes_left.saturating_sub(bytes);
+            self.charge(bytes);
             let followed = batch.followed.filter(|(followed, _)| *followed == position);
             if let Some((_, read_at)) = followed {
                 self.take_sample(read_at);
@@ -126,5 +134,7 @@ impl ShardState {
                 self.end_sample();
             }
         }
+        batch.delivered = batch.deliveries.len();
+        true
     }
 }

@@ -49,6 +49,16 @@ impl Traffic {
     }
 }
 
+/// Tells the spaces of this node apart, without a lock or a string. The default stands for no space.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct TenantKey(usize);
+
+impl TenantKey {
+    pub fn of(traffic: &Arc<Traffic>) -> Self {
+        Self(Arc::as_ptr(traffic).addr())
+    }
+}
+
 /// Counts as one connection of a space until it is dropped.
 #[derive(Debug)]
 pub struct Presence(Arc<Traffic>);
@@ -57,6 +67,10 @@ impl Presence {
     pub fn new(traffic: &Arc<Traffic>) -> Self {
         traffic.connections.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(traffic))
+    }
+
+    pub fn tenant(&self) -> TenantKey {
+        TenantKey::of(&self.0)
     }
 
     /// Counts bytes received from the client.

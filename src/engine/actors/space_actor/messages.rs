@@ -14,6 +14,7 @@ use crate::actors::session::authenticator::{ClientIdentity, LoginRefusal};
 use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
 use crate::actors::space::Space;
+use crate::budget::MemoryPromise;
 use crate::domain::catalog::{LogPosition, PendingWill, SessionRequest, WillFate};
 use crate::domain::connection_event::SubscriptionFault;
 use crate::domain::id::DeviceId;
@@ -175,6 +176,8 @@ pub struct Subscribed {
     pub stored: Vec<Vec<StoredDelivery>>,
     /// Whether `stored` has messages that a persistent session normally gets through its queue.
     pub bypasses_queue: bool,
+    /// The credit for `stored`, unless that is small.
+    pub promise: Option<MemoryPromise>,
     /// When the SUBSCRIBE arrived.
     pub at: Instant,
     /// The trace span, which ends with the SUBACK.

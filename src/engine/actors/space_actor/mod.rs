@@ -5,9 +5,9 @@
 //! [`crate::actors::observer`] updates the space's index. Clients' messages never pass through the actor.
 //!
 //! [`messages`] defines its requests and responses. `sessions` handles CONNECT, and `subscriptions` handles SUBSCRIBE
-//! and UNSUBSCRIBE, with a shortcut for a `repeated_config`. `monitoring` tracks when devices were last seen, from the
-//! reports of [`activity`]. `applications` get their first messages by their rules, and their monitoring messages from
-//! `presence`. `running` starts and finds the actors.
+//! and UNSUBSCRIBE, with a shortcut for a `repeated_config`, up to the `suback`. `monitoring` tracks when devices were
+//! last seen, from the reports of [`activity`]. `applications` get their first messages by their rules, and their
+//! monitoring messages from `presence`. `running` starts and finds the actors.
 
 pub mod activity;
 mod applications;
@@ -17,6 +17,7 @@ mod presence;
 mod repeated_config;
 mod running;
 mod sessions;
+mod suback;
 mod subscriptions;
 
 use std::collections::BTreeSet;

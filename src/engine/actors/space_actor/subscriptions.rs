@@ -14,9 +14,7 @@
 //! that stored messages are queued before later publishes. A shared subscription gets no stored messages (MQTT5-4.8.2).
 
 use std::collections::HashSet;
-use std::ops::Range;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
 use rookery_thresholds::Threshold;
@@ -24,6 +22,7 @@ use rookery_thresholds::Threshold;
 use super::SpaceActor;
 use super::applications::{LABEL_INDEX_POLL_INTERVAL, selects_stored};
 use super::messages::{FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
+use super::suback::DecidedSubscribe;
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::session::lease::SessionLease;
@@ -50,9 +49,6 @@ use crate::store::{ChangedSubscriptions, StoreError};
 /// Filters up to this total size are resolved under the catalog's lock, which is cheaper than taking a snapshot. Larger
 /// requests use a snapshot, because a packet can hold thousands of filters.
 const LOCKED_FILTER_BYTES_MAX: Threshold = Threshold::new(256, 8);
-
-/// How long a SUBACK waits for the session's partition, which may be stopped.
-const SPOOL_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The result of proposing a [`Subscribe`].
 pub struct SubscriptionsApplied {
@@ -260,13 +256,8 @@ impl SpaceActor {
         };
         if let Some((changed, catalog)) = self.repeat_config(&session, &request, &interests, &command) {
             let snapshot = Some(Arc::new(OnceLock::from(Some(Box::new(catalog)))));
-            return self.changed(SubscriptionsApplied {
-                session,
-                request,
-                refused,
-                snapshot,
-                result: Ok(changed),
-            });
+            let applied = SubscriptionsApplied { session, request, refused, snapshot, result: Ok(changed) };
+            return self.changed(applied, context);
         }
         let snapshot = needs_snapshot.then(|| self.space.snapshot_at_change(id));
         let actor = context.address();
@@ -279,10 +270,10 @@ impl SpaceActor {
         );
     }
 
-    fn changed(&mut self, message: SubscriptionsApplied) {
+    fn changed(&mut self, message: SubscriptionsApplied, context: &Context<Self>) {
         let SubscriptionsApplied { session, request, refused, snapshot, result } = message;
         self.space.forget_snapshot(request.session_lease.id);
-        let changed = match result {
+        let mut changed = match result {
             Ok(changed) => changed,
             // Low memory refuses only the filters. Any other rejection means that the session has ended.
             Err(StoreError::Rejected(rejection)) if !matches!(rejection, Rejection::TooMany { .. }) => {
@@ -295,7 +286,7 @@ impl SpaceActor {
                 return refuse(request, decisions.collect());
             }
         };
-        let mut of_log = changed.codes.into_iter();
+        let mut of_log = std::mem::take(&mut changed.codes).into_iter();
         let decide = |(refused, asked): (Option<SubscriptionFault>, &FilterRequest)| match refused {
             Some(reason) => Err(reason),
             None => match of_log.next() {
@@ -308,45 +299,12 @@ impl SpaceActor {
         };
         let decisions: Vec<Result<QoS, SubscriptionFault>> =
             refused.into_iter().zip(&request.requests).map(decide).collect();
-        let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get()?.as_deref());
-        let bypasses_queue = !changed.is_logged && at_change.is_some();
-        let uses_queue = session.id != request.session_lease.id && !bypasses_queue;
-        let stored = request.packets.iter().map(|packet| {
-            let Range { start, end } = packet.filters;
-            let decided = request.requests[start..end].iter().zip(&decisions[start..end]);
-            self.stored_for(&session, decided, uses_queue, at_change)
-        });
-        let (stored, position) = (stored.collect(), changed.position);
-        let Subscribe { packets, requests, at, span, reply, .. } = request;
-        let answer = move || {
-            reply.send(Subscribed {
-                packets,
-                requests,
-                decisions,
-                position,
-                stored,
-                bypasses_queue,
-                at,
-                span,
-            });
-        };
-        if !changed.is_logged {
-            return answer();
-        }
-        let Some(stamp) = changed.spooled else { return self.services.barrier.wait(position.index, answer) };
-        let services = Arc::clone(&self.services);
-        actix_rt::spawn(async move {
-            let _is_late = tokio::time::timeout(
-                SPOOL_WAIT_MAX,
-                services.catalog.until_spool_taken(stamp, &*services.dispatcher.spaces),
-            )
-            .await;
-            services.barrier.wait(position.index, answer);
-        });
+        let decided = DecidedSubscribe { session, request, decisions, snapshot, changed, promise: None };
+        self.answer_subscribe(decided, context);
     }
 
     /// The stored and monitoring messages to send right after the SUBACK of one packet.
-    fn stored_for<'a>(
+    pub(super) fn stored_for<'a>(
         &mut self,
         session: &Session,
         decided: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
@@ -437,6 +395,7 @@ fn refuse(request: Subscribe, decisions: Vec<Result<QoS, SubscriptionFault>>) {
         position,
         stored,
         bypasses_queue: false,
+        promise: None,
         at,
         span,
     });
@@ -476,8 +435,8 @@ impl Handler<Subscribe> for SpaceActor {
 impl Handler<SubscriptionsApplied> for SpaceActor {
     type Result = ();
 
-    fn handle(&mut self, message: SubscriptionsApplied, _context: &mut Self::Context) {
-        self.changed(message);
+    fn handle(&mut self, message: SubscriptionsApplied, context: &mut Self::Context) {
+        self.changed(message, context);
     }
 }
 

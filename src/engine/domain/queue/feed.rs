@@ -50,6 +50,11 @@ pub struct QueuePage {
 }
 
 impl QueuePage {
+    /// The size of the messages.
+    pub fn bytes(&self) -> usize {
+        self.messages.iter().map(|message| message.bytes()).sum()
+    }
+
     /// The position after the last message.
     pub fn end(&self) -> QueuePosition {
         self.messages.iter().fold(self.first, |position, message| position.after(message))
@@ -187,6 +192,7 @@ impl Feed {
 
     /// Accepts a fetched page. The page starts later than requested if the queue has dropped messages meanwhile.
     pub fn take(&mut self, page: QueuePage) {
+        self.waiting_bytes = page.bytes();
         if self.next.is_none() {
             self.reported_number = page.first.number;
         }
@@ -200,7 +206,6 @@ impl Feed {
         self.has_ledger = page.has_ledger;
         self.next = Some(page.first);
         self.repeated_below = page.sent;
-        self.waiting_bytes = page.messages.iter().map(|message| message.bytes()).sum();
         self.waiting = page.messages.into();
         self.page_bytes = u32::try_from(2 * self.waiting_bytes).unwrap_or(u32::MAX).min(PAGE_BYTES_MAX.get());
     }

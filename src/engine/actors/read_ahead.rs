@@ -1,0 +1,227 @@
+//! The packets that the node has read from paused publishers, and their limit. See "Reading ahead" in
+//! `src/engine/DESIGN.md`.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::actors::close::CloseReason;
+use crate::actors::remainders::Remainder;
+use crate::domain::memory::MemoryUse;
+use crate::domain::principal::SpaceId;
+
+/// The limit of the whole node.
+const NODE_BYTES_MAX: usize = 64 << 20;
+/// The limit of one space. A takeover proposes a whole remainder, and must leave room in the proposal queue.
+const SPACE_BYTES_MAX: usize = NODE_BYTES_MAX / 4 * 3;
+/// The limit of one connection while memory is scarce: one full read, and 64 KiB in which to find acknowledgements.
+const SCARCE_CONNECTION_BYTES_MAX: usize = 192 * 1024;
+/// What a packet counts in addition to its size, for its proposal or its entry among the remainder's topics.
+const PACKET_OVERHEAD_BYTES: usize = 64;
+
+/// Divides the node's limit equally among the spaces that read ahead.
+#[derive(Default)]
+pub struct ReadAheadPool(Mutex<PoolUsage>);
+
+#[derive(Default)]
+struct PoolUsage {
+    bytes: usize,
+    by_space: HashMap<SpaceId, usize>,
+    /// The lower limit of the node while memory is scarce.
+    scarce_bytes_max: Option<usize>,
+}
+
+impl ReadAheadPool {
+    /// Adapts the limit to a measurement.
+    pub fn fit_into(&self, memory: MemoryUse) {
+        let bytes_max = memory.scarce_read_ahead_bytes().map(|it| it.min(NODE_BYTES_MAX as u64) as usize);
+        self.0.lock().scarce_bytes_max = bytes_max;
+    }
+
+    /// The bytes that all connections have read ahead.
+    pub fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
+    fn room(&self, space: &SpaceId, connection_bytes: usize, is_short_of_memory: bool) -> usize {
+        let usage = self.0.lock();
+        let bytes_max = usage.scarce_bytes_max.unwrap_or(NODE_BYTES_MAX);
+        let space_bytes = usage.by_space.get(space).copied();
+        let spaces = usage.by_space.len() + usize::from(space_bytes.is_none());
+        let of_space = (bytes_max / spaces).min(SPACE_BYTES_MAX).saturating_sub(space_bytes.unwrap_or(0));
+        let of_connection = match is_short_of_memory || usage.scarce_bytes_max.is_some() {
+            true => SCARCE_CONNECTION_BYTES_MAX.saturating_sub(connection_bytes),
+            false => usize::MAX,
+        };
+        bytes_max.saturating_sub(usage.bytes).min(of_space).min(of_connection)
+    }
+
+    fn replace(&self, space: &SpaceId, old_bytes: usize, new_bytes: usize) {
+        let mut usage = self.0.lock();
+        usage.bytes = usage.bytes + new_bytes - old_bytes;
+        let space_bytes = usage.by_space.entry(space.clone()).or_default();
+        *space_bytes = *space_bytes + new_bytes - old_bytes;
+        if *space_bytes == 0 {
+            usage.by_space.remove(space);
+        }
+    }
+}
+
+/// Complete packets from one read.
+#[derive(Default)]
+pub struct PacketChunk {
+    bytes: Vec<u8>,
+    packets: usize,
+    /// How many of the bytes have been handled.
+    pub handled: usize,
+}
+
+impl PacketChunk {
+    pub fn with_capacity(bytes: usize) -> Self {
+        Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
+    }
+
+    pub fn push(&mut self, packet: &[u8]) {
+        self.bytes.extend_from_slice(packet);
+        self.packets += 1;
+    }
+
+    pub fn unhandled(&self) -> &[u8] {
+        &self.bytes[self.handled..]
+    }
+
+    fn counted_bytes(&self) -> usize {
+        self.bytes.capacity() + self.packets * PACKET_OVERHEAD_BYTES
+    }
+}
+
+/// The complete packets of one connection that wait to be handled. An incomplete one stays in the link's `tail`.
+pub struct ReadAhead {
+    pool: Arc<ReadAheadPool>,
+    space: SpaceId,
+    chunks: VecDeque<PacketChunk>,
+    chunk_bytes: usize,
+    /// The bytes of the chunks and of the link's `tail`, as the pool knows them.
+    counted_bytes: usize,
+    /// Set once nothing more may be read: after DISCONNECT, the end of the stream, or a malformed or oversized packet.
+    pub is_stopped: bool,
+    /// Why the stream has ended, if it has.
+    pub end: Option<CloseReason>,
+    /// Set once the client has left. Keeps other clients from storing to the same topics first.
+    pub remainder: Option<Remainder>,
+    /// The buffered PINGREQs that are already answered. They precede the unanswered ones.
+    pub answered_pings: usize,
+    pub unanswered_pings: usize,
+    /// Whether a timer will answer the unanswered PINGREQs.
+    pub has_ping_timer: bool,
+}
+
+impl ReadAhead {
+    pub fn new(pool: Arc<ReadAheadPool>, space: SpaceId) -> Self {
+        Self {
+            pool,
+            space,
+            chunks: VecDeque::new(),
+            chunk_bytes: 0,
+            counted_bytes: 0,
+            is_stopped: false,
+            end: None,
+            remainder: None,
+            answered_pings: 0,
+            unanswered_pings: 0,
+            has_ping_timer: false,
+        }
+    }
+
+    /// How many more bytes the connection may read.
+    pub fn room(&self, is_short_of_memory: bool) -> usize {
+        if self.is_stopped { 0 } else { self.pool.room(&self.space, self.counted_bytes, is_short_of_memory) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    /// The unhandled packets, in pieces.
+    pub fn packets(&self) -> impl Iterator<Item = &[u8]> {
+        self.chunks.iter().map(PacketChunk::unhandled)
+    }
+
+    pub fn push_back(&mut self, mut chunk: PacketChunk) {
+        if chunk.packets > 0 {
+            chunk.bytes.shrink_to_fit();
+            self.chunk_bytes += chunk.counted_bytes();
+            self.chunks.push_back(chunk);
+        }
+    }
+
+    /// Takes the oldest chunk. Return it with [`Self::put_back`].
+    pub fn pop_front(&mut self) -> Option<PacketChunk> {
+        self.chunks.pop_front().inspect(|chunk| self.chunk_bytes -= chunk.counted_bytes())
+    }
+
+    /// Keeps what is unhandled of the oldest chunk.
+    pub fn put_back(&mut self, chunk: PacketChunk) {
+        if !chunk.unhandled().is_empty() {
+            self.chunk_bytes += chunk.counted_bytes();
+            self.chunks.push_front(chunk);
+        }
+    }
+
+    /// Tells the pool what the connection has buffered, including `tail_bytes` of an incomplete packet.
+    pub fn recount(&mut self, tail_bytes: usize) {
+        let bytes = self.chunk_bytes + tail_bytes;
+        self.pool.replace(&self.space, std::mem::replace(&mut self.counted_bytes, bytes), bytes);
+    }
+
+    /// Accounts for a buffered PINGREQ whose turn has come. Returns whether it still needs its PINGRESP.
+    pub fn take_ping(&mut self) -> bool {
+        let needs_answer = self.answered_pings == 0;
+        let count = if needs_answer { &mut self.unanswered_pings } else { &mut self.answered_pings };
+        *count = count.saturating_sub(1);
+        needs_answer
+    }
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        self.pool.replace(&self.space, self.counted_bytes, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::id::BrokerId;
+
+    const MIB: usize = 1 << 20;
+
+    fn reader(pool: &Arc<ReadAheadPool>, space: &str, bytes: usize) -> ReadAhead {
+        let mut reader = ReadAhead::new(Arc::clone(pool), SpaceId::Broker(BrokerId::new(space)));
+        reader.recount(bytes);
+        reader
+    }
+
+    #[test]
+    fn spaces_share_the_limit_and_return_their_bytes() {
+        let pool = Arc::default();
+        let first = reader(&pool, "a", 40 * MIB);
+        assert_eq!(first.room(false), 8 * MIB);
+        let second = reader(&pool, "b", 4 * MIB);
+        assert_eq!((first.room(false), second.room(false)), (0, 20 * MIB));
+        drop(first);
+        assert_eq!((second.room(false), pool.bytes()), (44 * MIB, 4 * MIB));
+    }
+
+    #[test]
+    fn scarce_memory_leaves_each_connection_a_small_buffer() {
+        let pool = Arc::default();
+        let reader = reader(&pool, "a", 128 * 1024);
+        assert_eq!(reader.room(true), 64 * 1024);
+        for (used_percent, is_scarce) in [(64, false), (65, true)] {
+            pool.fit_into(MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 });
+            assert_eq!(reader.room(false) == 64 * 1024, is_scarce);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Weighs the connections that have pending data, and applies the node's verdict after a measurement.
+
+use super::holders::{Holder, MemoryVerdict, ShardCensus};
+use super::link::{LargePacket, Link};
+use super::outbox::Outbox;
+use super::state::ShardState;
+use super::waiters::ConnectionWork;
+use crate::actors::address::slot::LocalSlot;
+use crate::actors::close::CloseReason;
+use crate::domain::memory::{COPIES_PER_READ, UNSENT_BYTES_MAX};
+use crate::domain::shedding::{ConnectionMemory, SMALL_BACKLOG_BYTES};
+
+/// A connection with a large backlog is overdue after this many ticks without progress.
+pub(super) const BACKLOG_TICKS_MAX: u32 = 6;
+/// The same for a small backlog, which may be on a slow link, and for completing a large packet.
+pub(super) const PACKET_TICKS_MAX: u32 = 20;
+/// The estimated data in a socket that is not writable. The kernel fills its last segment beyond the limit.
+const BLOCKED_SOCKET_BYTES: usize = UNSENT_BYTES_MAX as usize * 3 / 2;
+
+/// Whether the client has kept a large packet incomplete for too long. The time restarts while the server is not
+/// reading.
+fn check_packet_overdue(link: &Link, tick: u32) -> bool {
+    let mut packet = link.large_packet.get();
+    let (LargePacket::Arriving { since_tick } | LargePacket::Admitted { since_tick }) = &mut packet else {
+        return false;
+    };
+    if link.is_held_up() {
+        *since_tick = tick;
+    }
+    let is_overdue = tick.wrapping_sub(*since_tick) >= PACKET_TICKS_MAX;
+    link.large_packet.set(packet);
+    is_overdue
+}
+
+/// For how many ticks the client has neither read nor acknowledged. Unless its socket is unwritable, the time restarts
+/// while the server is the one that waits.
+fn check_stalled_ticks(holder: &mut Holder, outbox: &Outbox, link: &Link, tick: u32) -> u32 {
+    let is_blocked = link.write_blocked.get();
+    let awaited = outbox.acknowledgements.as_ref().and_then(|state| state.window.first_in_flight());
+    let progress = awaited.filter(|_| !is_blocked).map_or(outbox.meters.sent.bytes, u64::from);
+    let is_excused = !is_blocked && (link.is_held_up() || link.is_waiting_for(ConnectionWork::Write));
+    if holder.progress.replace(progress) != Some(progress) || is_excused {
+        holder.progress_tick = tick;
+    }
+    tick.wrapping_sub(holder.progress_tick)
+}
+
+impl ShardCensus {
+    /// Returns false if the connection holds nothing.
+    fn add(&mut self, holder: &mut Holder, outbox: &mut Outbox, link: &Link, tick: u32) -> bool {
+        let unfinished = outbox.acknowledgements.as_mut().map_or(0, |state| {
+            state.window.shrink_if_large();
+            state.unfinished_bytes
+        });
+        let (sending, held) = (outbox.sending_weight(), outbox.held.as_ref().map_or(0, |held| held.weight()));
+        let sending_and_socket = sending + if link.write_blocked.get() { BLOCKED_SOCKET_BYTES } else { 0 };
+        let output_bytes = (sending_and_socket + held) as u64;
+        let input_bytes = link.tail.try_borrow().map_or(0, |tail| tail.len()) as u64;
+
+        let ticks_max = if output_bytes > SMALL_BACKLOG_BYTES { BACKLOG_TICKS_MAX } else { PACKET_TICKS_MAX };
+        let is_stalled =
+            sending_and_socket > 0 && check_stalled_ticks(holder, outbox, link, tick) >= ticks_max;
+        let is_packet_overdue = check_packet_overdue(link, tick);
+
+        // What only more credit can free must not count, or it would keep that credit from ever coming.
+        let waits_to_read =
+            link.large_packet.get() == LargePacket::Waiting || link.is_waiting_for(ConnectionWork::Publish);
+        if !is_stalled && !waits_to_read && !link.is_waiting_for(ConnectionWork::Write) {
+            self.draining_bytes += sending_and_socket as u64;
+        }
+        let is_receiving = link.is_paused() || tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
+        if is_receiving && !is_packet_overdue && !waits_to_read {
+            self.draining_bytes += input_bytes;
+        }
+        self.draining_bytes += unfinished as u64 * COPIES_PER_READ;
+        self.outbox_bytes += (sending + held) as u64;
+
+        let overdue_input_bytes = if is_packet_overdue { input_bytes } else { 0 };
+        let holding = ConnectionMemory { output_bytes, is_stalled, overdue_input_bytes };
+        self.holdings.extend(holding.may_be_shed().then_some((holder.target, holding)));
+        output_bytes + input_bytes + unfinished as u64 > 0
+    }
+}
+
+impl ShardState {
+    /// Makes sure that the next census visits a connection.
+    #[inline]
+    pub fn list_holder(&mut self, index: u32) {
+        let outbox = &mut self.outboxes[index as usize];
+        if !std::mem::replace(&mut outbox.is_listed, true) {
+            let target = LocalSlot { index, generation: outbox.generation };
+            self.holders.push(Holder { target, progress: None, progress_tick: 0 });
+        }
+    }
+
+    /// Weighs the listed connections, and forgets the ones that have become idle.
+    #[cold]
+    pub(super) fn take_census(&mut self) -> ShardCensus {
+        let (mut census, tick) = (ShardCensus::default(), self.tick());
+        let mut holders = std::mem::take(&mut self.holders);
+        holders.retain_mut(|holder| {
+            let Some(outbox) = self.get(holder.target) else { return false };
+            let link = outbox.link.clone().filter(|link| !link.is_closing());
+            outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, tick));
+            outbox.is_listed
+        });
+        self.holders = holders;
+        let own_batches = self.outgoing.iter().chain(self.arrears.iter().flat_map(|it| &it.batches));
+        let undelivered: usize = own_batches.map(|batch| batch.fan_out_bytes()).sum();
+        census.undelivered_bytes = (undelivered + self.handle().fan_out_bytes()) as u64;
+        self.handle().buffered_bytes.set(census.outbox_bytes);
+        census
+    }
+
+    #[cold]
+    pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
+        self.renew_credit();
+        self.set_outboxes_full(verdict.are_outboxes_full);
+        for (target, reason) in verdict.shed {
+            if let CloseReason::SlowSubscriber(limit) = reason {
+                self.close_at_limit(target, limit);
+            } else if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
+                link.request_close(reason);
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! A shard's part of the memory budget, and the work that waits for [credit](super::credit).
+
+use std::collections::{HashMap, VecDeque};
+
+use crate::actors::address::slot::LocalSlot;
+use crate::actors::space::traffic::TenantKey;
+use crate::budget::MemoryPromise;
+
+/// The kinds of a connection's work that need credit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionWork {
+    /// Sending a message to many subscribers.
+    Publish,
+    /// Sending retained messages or device commands.
+    Backlog,
+    /// Copying a payload that many connections share into the socket.
+    Write,
+}
+
+/// Where one kind of a connection's work stands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CreditClaim {
+    #[default]
+    None,
+    /// The connection is in the queue.
+    Waiting,
+    /// These bytes are already charged.
+    Granted(u32),
+}
+
+/// Work that continues when it gets credit.
+pub(super) enum CreditWaiter {
+    /// Reading the rest of a large packet.
+    Reader(LocalSlot),
+    Connection(LocalSlot, ConnectionWork),
+    /// Work that allocates its memory later, on any thread. The callback must not use the shard.
+    Task(Box<dyn FnOnce(MemoryPromise)>),
+}
+
+/// A tenant's readers have their own queue, so that the packets that are already read do not wait behind all of them.
+type QueueKey = (TenantKey, bool);
+
+/// Each tenant's waiters in order of arrival, with the bytes that they need. The tenants take turns.
+#[derive(Default)]
+pub(super) struct CreditQueue {
+    turns: VecDeque<QueueKey>,
+    queues: HashMap<QueueKey, VecDeque<(CreditWaiter, usize)>>,
+    readers: usize,
+}
+
+impl CreditQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.turns.is_empty()
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        self.readers > 0
+    }
+
+    pub(super) fn push(&mut self, tenant: TenantKey, waiter: CreditWaiter, bytes: usize) {
+        let is_reader = matches!(waiter, CreditWaiter::Reader(_));
+        let queue = self.queues.entry((tenant, is_reader)).or_default();
+        if queue.is_empty() {
+            self.turns.push_back((tenant, is_reader));
+        }
+        queue.push_back((waiter, bytes));
+        self.readers += usize::from(is_reader);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<(CreditWaiter, usize)> {
+        let key @ (_, is_reader) = self.turns.pop_front()?;
+        let queue = self.queues.get_mut(&key).expect("a tenant has a turn only while it has waiters");
+        let next = queue.pop_front();
+        if queue.is_empty() {
+            self.queues.remove(&key);
+        } else {
+            self.turns.push_back(key);
+        }
+        self.readers -= usize::from(is_reader);
+        next
+    }
+}
+
+/// A turn of the event loop spends at most this much before it writes to the sockets.
+pub(super) const TURN_BYTES_MAX: usize = 32 << 20;
+
+/// The credit of one shard.
+pub(super) struct ShardCredit {
+    /// What the shard has taken from the node's budget and not spent yet.
+    pub borrowed: isize,
+    /// What the shard has taken since its last writes.
+    pub turn_bytes: usize,
+    /// Less than [`TURN_BYTES_MAX`] if the last measurement has allowed less.
+    pub turn_bytes_max: usize,
+    pub waiters: CreditQueue,
+}
+
+impl Default for ShardCredit {
+    fn default() -> Self {
+        Self { borrowed: 0, turn_bytes: 0, turn_bytes_max: TURN_BYTES_MAX, waiters: CreditQueue::default() }
+    }
+}

@@ -1,0 +1,122 @@
+//! Chooses the connections that a node closes to free memory.
+
+use std::cmp::Reverse;
+
+use super::memory::{CONNECTION_BYTES, MemoryUse};
+
+/// A sleeping modem or a slow link has a backlog up to this size, which only a nearly full node sheds.
+pub const SMALL_BACKLOG_BYTES: u64 = 64 * 1024;
+
+/// The limit that a subscriber's undelivered messages have reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BacklogLimit {
+    QueueMessages,
+    QueueBytes,
+    /// The total of all connections.
+    OutboxesBytes,
+    Memory,
+}
+
+impl BacklogLimit {
+    /// Completes the sentence "the client was disconnected, because …".
+    pub const fn explanation(self) -> &'static str {
+        match self {
+            Self::QueueMessages => "the client's undelivered messages exceeded limits.queue_messages_max",
+            Self::QueueBytes => "the client's undelivered messages exceeded limits.queue_bytes_max",
+            Self::OutboxesBytes => "the send buffers of all clients exceeded limits.outboxes_bytes_max",
+            Self::Memory => "the client had undelivered messages while the node was low on memory",
+        }
+    }
+}
+
+/// The memory that one connection holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionMemory {
+    /// Messages that the client has not read or acknowledged.
+    pub output_bytes: u64,
+    /// Whether the client has stopped reading or acknowledging.
+    pub is_stalled: bool,
+    /// The beginning of a packet that the client fails to complete. Other input never counts, because the node chose
+    /// to read it.
+    pub overdue_input_bytes: u64,
+}
+
+impl ConnectionMemory {
+    pub fn may_be_shed(self) -> bool {
+        self.is_overdue() || self.output_bytes > CONNECTION_BYTES
+    }
+
+    /// Whether the connection mainly holds a packet from the client.
+    pub fn is_input(self) -> bool {
+        self.overdue_input_bytes > self.output_bytes
+    }
+
+    fn is_overdue(self) -> bool {
+        self.is_stalled || self.overdue_input_bytes > 0
+    }
+
+    fn bytes(self) -> u64 {
+        self.output_bytes + self.overdue_input_bytes
+    }
+}
+
+/// The connections to close. Clients that make progress are closed only on a nearly full node, where waiting has not
+/// been enough, for example because their messages come from other nodes.
+pub fn connections_to_shed<K>(
+    memory: MemoryUse,
+    holdings: Vec<(K, ConnectionMemory)>,
+) -> Vec<(K, ConnectionMemory)> {
+    if !memory.is_low() {
+        return Vec::new();
+    }
+    let (mut overdue, progressing): (Vec<_>, _) = holdings.into_iter().partition(|(_, it)| it.is_overdue());
+    overdue.retain(|(_, holding)| memory.is_nearly_full() || holding.bytes() > SMALL_BACKLOG_BYTES);
+    let mut shed = largest_above(overdue, memory.overdue_bytes_max());
+    if memory.is_nearly_full() {
+        shed.extend(largest_above(progressing, memory.progressing_bytes_max()));
+    }
+    shed
+}
+
+/// The largest holdings, without which the others fit into `bytes_max`.
+fn largest_above<K>(mut holdings: Vec<(K, ConnectionMemory)>, bytes_max: u64) -> Vec<(K, ConnectionMemory)> {
+    let mut total: u64 = holdings.iter().map(|(_, holding)| holding.bytes()).sum();
+    if total <= bytes_max {
+        return Vec::new();
+    }
+    holdings.sort_by_key(|(_, holding)| Reverse(holding.bytes()));
+    holdings.retain(|(_, holding)| {
+        let is_shed = total > bytes_max;
+        total -= holding.bytes();
+        is_shed
+    });
+    holdings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many are shed on a node of 100 MB, of 100 sleeping modems, 4 stalled backends and 4 slow ones.
+    fn shed_at(used_percent: u64) -> [usize; 3] {
+        let kinds = [(100, 30_000, true), (4, 1_000_000, true), (4, 2_000_000, false)];
+        let holdings = kinds.into_iter().enumerate().flat_map(|(kind, (count, output_bytes, is_stalled))| {
+            std::iter::repeat_n(
+                (kind, ConnectionMemory { output_bytes, is_stalled, overdue_input_bytes: 0 }),
+                count,
+            )
+        });
+        let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
+        let shed = connections_to_shed(memory, holdings.collect());
+        [0, 1, 2].map(|kind| shed.iter().filter(|(it, _)| *it == kind).count())
+    }
+
+    #[test]
+    fn large_stalled_backlogs_go_first_and_the_others_only_on_a_nearly_full_node() {
+        assert_eq!(shed_at(74), [0, 0, 0]);
+        assert_eq!(shed_at(75), [0, 3, 0]);
+        assert_eq!(shed_at(89), [0, 3, 0]);
+        assert_eq!(shed_at(90), [50, 4, 1]);
+        assert_eq!(shed_at(98), [50, 4, 3]);
+    }
+}

@@ -1,0 +1,122 @@
+//! Publishers that are paused for the Raft log, and that meanwhile ping, acknowledge, leave or return.
+
+use std::time::Duration;
+
+use rookery_harness::{
+    api::{Api, Entity},
+    client::Client,
+    node::Node,
+    ops,
+    packet::{self, Message, Packet},
+    runtime::{run, until},
+};
+
+use crate::{
+    connection::{Connection, Transport},
+    create_broker, login, node_on_machine,
+};
+
+/// At this speed, a burst takes many seconds, but no message waits long enough to fail.
+const SLOW_FSYNC: Duration = Duration::from_millis(250);
+/// 12 MB, which is more than the store window and the kernel's buffers together.
+const PICTURES: usize = 120;
+
+fn retained(topic: &str, payload: &[u8], quality: u8) -> Vec<u8> {
+    Message { retain: true, packet_identifier: 1, ..Message::new(topic, payload, quality) }.encode()
+}
+
+fn pictures() -> Vec<Vec<u8>> {
+    (0..PICTURES).map(|number| retained(&format!("picture/{number}"), &vec![0; 100_000], 0)).collect()
+}
+
+fn counter(node: &Node, name: &str) -> usize {
+    ops::metric(node, &format!("rookery_{name}_total")).expect("the metric exists") as usize
+}
+
+async fn until_read(node: &Node, packets: &[Vec<u8>]) {
+    let bytes = packets.iter().map(Vec::len).sum();
+    until("the node has read the burst", || counter(node, "bytes_received") > bytes).await;
+}
+
+async fn retained_payload(node: &Node, broker: &Entity, topic: &str) -> Vec<u8> {
+    let mut viewer = Client::connected_tcp(node, &login(broker, "viewer")).await;
+    viewer.subscribe_one(topic).await;
+    viewer.receive().await.payload
+}
+
+/// The end of the burst waited in the client's socket, and was lost with the DISCONNECT when the client closed it. An
+/// older value of the burst also overwrote a correction that a later connection had stored.
+#[test]
+fn a_burst_outlives_its_connection_and_precedes_later_values_of_its_topics() {
+    let (node, machine) = node_on_machine();
+    run(async {
+        let yard = create_broker(&Api::connect(&node)).await;
+        let connect = login(&yard, "job").will("status", b"failed", 1, true);
+        let mut job = Connection::connected(&node, Transport::Tcp, &connect).await;
+        let mut corrector = Connection::connected(&node, Transport::Tcp, &login(&yard, "corrector")).await;
+        let mut sensor = Connection::connected(&node, Transport::Tcp, &login(&yard, "sensor")).await;
+        machine.set_fsync_time(SLOW_FSYNC);
+        let ending =
+            [retained("status", b"done", 0), retained("price", b"old", 0), packet::DISCONNECT.into()];
+        let burst = [&pictures()[..], &ending].concat();
+        job.send(&burst).await;
+        until_read(&node, &burst).await;
+        drop(job);
+        corrector.send(&[retained("price", b"new", 1)]).await;
+        sensor.send(&[retained("temperature", b"21", 1)]).await;
+        assert_eq!(sensor.next().await, Packet::PubAck(1));
+        assert!(counter(&node, "messages_received") < PICTURES, "an unrelated topic does not wait");
+        machine.set_fsync_time(Duration::ZERO);
+        assert_eq!(corrector.next().await, Packet::PubAck(1));
+        assert_eq!(retained_payload(&node, &yard, "price").await, b"new");
+        assert_eq!(retained_payload(&node, &yard, "status").await, b"done");
+        assert_eq!(counter(&node, "messages_received"), PICTURES + 4);
+    });
+}
+
+/// A client's own keep-alive runs on during a pause, and Paho dropped the connection.
+#[test]
+fn a_paused_publisher_gets_each_pingresp_once_and_its_will_follows_the_burst() {
+    let (node, machine) = node_on_machine();
+    run(async {
+        let yard = create_broker(&Api::connect(&node)).await;
+        let mut viewer = Client::connected_tcp(&node, &login(&yard, "viewer")).await;
+        viewer.subscribe_one("status").await;
+        let connect = login(&yard, "job").keep_alive_s(4).will("status", b"failed", 1, true);
+        let mut job = Connection::connected(&node, Transport::Tcp, &connect).await;
+        machine.set_fsync_time(SLOW_FSYNC);
+        job.send(&[pictures(), vec![packet::PINGREQ.into(), retained("status", b"running", 1)]].concat())
+            .await;
+        assert_eq!(job.next().await, Packet::PingResp);
+        assert!(counter(&node, "messages_received") < PICTURES, "the PINGRESP overtakes the burst");
+        machine.set_fsync_time(Duration::ZERO);
+        assert_eq!(job.next().await, Packet::PubAck(1));
+
+        machine.set_fsync_time(SLOW_FSYNC);
+        job.send(&[pictures(), vec![retained("status", b"last", 0)]].concat()).await;
+        until_read(&node, &[pictures(), pictures()].concat()).await;
+        drop(job);
+        machine.set_fsync_time(Duration::ZERO);
+        let statuses: Vec<_> = viewer.receive_exactly(3).await.iter().map(Message::text).collect();
+        assert_eq!(statuses, ["running", "last", "failed"]);
+    });
+}
+
+#[test]
+fn a_revocation_discards_what_was_read_ahead() {
+    let (node, machine) = node_on_machine();
+    run(async {
+        let api = Api::connect(&node);
+        let yard = create_broker(&api).await;
+        let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+        machine.set_fsync_time(SLOW_FSYNC);
+        let burst = [pictures(), pictures(), pictures()].concat();
+        job.send(&burst).await;
+        until_read(&node, &burst).await;
+        api.delete(&yard).await.expect("the broker is deleted");
+        machine.set_fsync_time(Duration::ZERO);
+        until("the connection is closed", || ops::metric(&node, "rookery_connections_open") == Some(0.0))
+            .await;
+        assert!(counter(&node, "messages_received") < burst.len());
+    });
+}
