@@ -94,9 +94,9 @@ fn a_message_is_followed_into_another_shard() {
     from.transfer_plain(1, b"followed", &None, &targets);
     from.transfer_plain(1, b"its second copy", &None, &targets);
     from.end_sample();
-    let batch = std::mem::take(&mut from.outgoing[1]);
+    let mut batch = std::mem::take(&mut from.outgoing[1]);
     assert_eq!(batch.followed.map(|(place, _)| place), Some(1));
-    to.deliver_batch(&batch);
+    to.deliver_batch(&mut batch, &mut 1_000_000);
     assert!(to.sampler.read_at.is_none());
     write_now(&mut to, slot);
     assert_eq!((measured(&from), measured(&to)), (0, 1));
