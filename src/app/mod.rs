@@ -222,7 +222,7 @@ pub async fn start(
         first_start::ensure_admin_token(&store, foundation.own_node.clone(), config, &service).await?;
 
     let audit_log = AuditLog::open(&data_dir.join("audit")).map_err(NodeStartError::system("audit log"))?;
-    let (verifier, authenticator) = authentication(config, &store, &audit_log, &service)?;
+    let (verifier, authenticator) = authentication(config, &store, &foundation, &audit_log, &service)?;
     let connection_log = ConnectionLog::open(&data_dir.join("connections"))
         .map_err(NodeStartError::system("connection log"))?;
     let environment = Arc::new(Environment::new(
@@ -288,10 +288,12 @@ impl RunningNode {
 fn authentication(
     config: &Config,
     store: &store::Store,
+    foundation: &Foundation,
     audit_log: &AuditLog,
     service: &Threads,
 ) -> Result<(Arc<PasswordVerifier>, Authenticator), NodeStartError> {
-    let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
+    let budget = Arc::clone(&foundation.shards[0].budget);
+    let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default(), budget)?);
     let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
     let authenticator = Authenticator::new(store.catalog(), Arc::clone(&verifier), throttle);
     let anonymous = config.security.anonymous.as_ref().map(|access| setup::anonymous::start(access, service));

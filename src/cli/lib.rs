@@ -7,7 +7,7 @@
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
 //! origin of imported resources. [`rollout_file`] reads rollouts. [`recover`] works directly on a data directory.
-//! [`large_file`] checks that a fleet fits into memory.
+//! [`large_file`] checks that a fleet fits into memory, and [`hashing`] that concurrent password hashes do.
 //!
 //! Utilities: [`entity`], [`pairs`], [`period`], [`certificate`], [`secret`] and [`session_settings`] parse arguments.
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
@@ -28,6 +28,7 @@ mod entity;
 pub mod error;
 mod fleet;
 mod generated_certificate;
+mod hashing;
 mod help;
 mod import;
 pub mod kubernetes;

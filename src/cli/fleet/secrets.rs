@@ -82,7 +82,7 @@ fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fm
     fleet.errors.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
-/// Hashes the passwords on all cores. Generated passwords get a fast hash if the cluster accepts one. All other hashes
+/// Hashes the passwords in parallel. Generated passwords get a fast hash if the cluster accepts one. All other hashes
 /// deliberately take tens of milliseconds.
 pub(super) fn hash(
     passwords: &[MissingPassword],
@@ -104,7 +104,7 @@ pub(super) fn hash(
         }
         Some(hashes)
     };
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(passwords.len());
+    let threads = crate::hashing::thread_count(HashCost::default()).min(passwords.len());
     let parts = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().map(|worker| worker.join().ok().flatten()).collect::<Option<Vec<_>>>()

@@ -27,6 +27,13 @@ pub struct HashCost {
     pub passes: u32,
 }
 
+impl HashCost {
+    /// The memory that computing one hash takes.
+    pub fn memory_bytes(self) -> u64 {
+        u64::from(self.memory_kib) * 1024
+    }
+}
+
 impl Default for HashCost {
     fn default() -> Self {
         Self { memory_kib: 19 * 1024, passes: 2 }

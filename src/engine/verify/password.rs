@@ -17,6 +17,7 @@ use super::cache::{CacheSettings, VerifiedCache};
 use super::hash::{HashCost, HashCostError, Hasher, is_fast, matches};
 use super::pool::{HashPool, PoolError, PoolOverload, PoolSettings, Requester};
 use super::stored::StoredHash;
+use crate::budget::MemoryBudget;
 
 /// Longer passwords are not cached, because cache lookups run on a connection thread. They are still verified, because
 /// the length limit for new passwords (U-A6) does not apply to imported ones.
@@ -55,20 +56,23 @@ pub struct PasswordVerifier {
     decoy: Arc<str>,
     /// The cost of the decoy, as in [`StoredHash::argon2_blocks`].
     decoy_blocks: u32,
+    /// The memory cost of the decoy and of a new hash.
+    hash_bytes: u64,
     slow_hashes: AtomicU64,
 }
 
 impl PasswordVerifier {
     /// Starts the threads.
-    pub fn start(settings: VerifierSettings) -> Result<Self, VerifierError> {
+    pub fn start(settings: VerifierSettings, budget: Arc<MemoryBudget>) -> Result<Self, VerifierError> {
         let hasher = Hasher::new(settings.cost)?;
         let decoy = hasher.decoy();
         Ok(Self {
             hasher,
-            pool: HashPool::start(settings.pool)?,
+            pool: HashPool::start(settings.pool, budget)?,
             cache: VerifiedCache::new(settings.cache),
             decoy: decoy.into(),
             decoy_blocks: settings.cost.memory_kib * settings.cost.passes,
+            hash_bytes: settings.cost.memory_bytes(),
             slow_hashes: AtomicU64::new(0),
         })
     }
@@ -101,14 +105,16 @@ impl PasswordVerifier {
         now: Instant,
     ) -> Result<Option<usize>, PoolError> {
         let verifier = Arc::clone(self);
-        self.pool.run(requester, now, move || verifier.compute(&login, &candidates, &password)).await
+        let stored = candidates.iter().take(CANDIDATES_MAX).filter_map(|it| StoredHash::parse(it).ok());
+        let bytes = stored.map(|hash| hash.memory_bytes()).fold(self.hash_bytes, u64::max);
+        self.pool.run(requester, now, bytes, move || verifier.compute(&login, &candidates, &password)).await
     }
 
     /// The Argon2id hash of a new password as a PHC string, computed by the pool. The caller has checked the
     /// password policy.
     pub async fn hash(self: &Arc<Self>, password: Zeroizing<String>) -> Result<String, PoolError> {
         let verifier = Arc::clone(self);
-        let hash = self.pool.run_in_order(move || verifier.hasher.hash(password.as_bytes()));
+        let hash = self.pool.run_in_order(self.hash_bytes, move || verifier.hasher.hash(password.as_bytes()));
         Ok(hash.await?.expect("a password within the policy can be hashed"))
     }
 
@@ -172,7 +178,11 @@ mod tests {
     fn verifier(pool: PoolSettings) -> Arc<PasswordVerifier> {
         let cost = HashCost { memory_kib: 8, passes: 1 };
         Arc::new(
-            PasswordVerifier::start(VerifierSettings { cost, pool, ..VerifierSettings::default() }).unwrap(),
+            PasswordVerifier::start(
+                VerifierSettings { cost, pool, ..VerifierSettings::default() },
+                Arc::default(),
+            )
+            .unwrap(),
         )
     }
 
@@ -257,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_refuses_and_suspects_wait_for_the_others() {
-        let pool = HashPool::start(PoolSettings { threads: 1, queue_max: 1 }).unwrap();
+        let pool = HashPool::start(PoolSettings { threads: 1, queue_max: 1 }, Arc::default()).unwrap();
         let (release, hold) = std::sync::mpsc::channel::<()>();
         let (begun, running) = tokio::sync::oneshot::channel();
         let order = Arc::new(parking_lot::Mutex::new(Vec::new()));
@@ -265,16 +275,16 @@ mod tests {
             let order = Arc::clone(&order);
             move || order.lock().push(name)
         };
-        let blocker = pool.run(Requester::Good, Instant::now(), move || {
+        let blocker = pool.run(Requester::Good, Instant::now(), 0, move || {
             begun.send(()).ok();
             hold.recv().ok();
         });
         let others = async {
             running.await.unwrap();
-            let suspect = pool.run(Requester::Suspect, Instant::now(), note("suspect"));
-            let good = pool.run(Requester::Good, Instant::now(), note("good"));
+            let suspect = pool.run(Requester::Suspect, Instant::now(), 0, note("suspect"));
+            let good = pool.run(Requester::Good, Instant::now(), 0, note("good"));
             let too_many = async {
-                let refused = pool.run(Requester::Good, Instant::now(), note("never")).await;
+                let refused = pool.run(Requester::Good, Instant::now(), 0, note("never")).await;
                 assert_eq!(refused, Err(PoolError::Busy { queue_max: 1 }));
                 release.send(()).unwrap();
             };

@@ -6,6 +6,9 @@
 //!
 //! A long queue of checks is served newest first. In order of arrival, every hash would be spent on a client that is
 //! about to time out.
+//!
+//! A job holds its memory cost in the node's [`MemoryBudget`], so the number of threads does not decide the peak. One
+//! job always runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +19,11 @@ use parking_lot::{Condvar, Mutex};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
+use crate::budget::{MemoryBudget, MemoryHold};
+
 const LOG_TARGET: &str = "rookery::verify::pool";
 
-/// A queue with more checks than this per thread is long. Hashing that many passwords takes a second or two.
+/// A queue with more checks than this per busy thread is long. Hashing that many passwords takes a second or two.
 const LONG_QUEUE_PER_THREAD: usize = 32;
 
 /// A long queue counts as overload once a check has waited this long. Shorter waits are normal in a burst.
@@ -75,6 +80,7 @@ pub struct PoolOverload {
 struct HashJob {
     /// When a check arrived; `None` for a new password.
     since: Option<Instant>,
+    memory_bytes: u64,
     work: Box<dyn FnOnce() + Send>,
 }
 
@@ -91,8 +97,7 @@ struct Shared {
     queues: Mutex<Queues>,
     wake: Condvar,
     queue_max: usize,
-    /// A queue of checks with more jobs than this is served newest first.
-    long_queue: usize,
+    budget: Arc<MemoryBudget>,
 }
 
 #[derive(Default)]
@@ -101,6 +106,8 @@ struct Queues {
     suspect: JobQueue,
     new_passwords: JobQueue,
     last_number: u64,
+    /// The number of jobs that threads have taken and not finished.
+    running: usize,
     /// Whether a new password goes before a check next time.
     is_turn_of_new_passwords: bool,
     /// The number of checks that were cancelled while they waited.
@@ -117,12 +124,12 @@ struct QueuedJob<'a> {
 
 impl HashPool {
     /// Starts the threads. Fails if a thread cannot be spawned.
-    pub fn start(settings: PoolSettings) -> std::io::Result<Self> {
+    pub fn start(settings: PoolSettings, budget: Arc<MemoryBudget>) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             queues: Mutex::default(),
             wake: Condvar::new(),
             queue_max: settings.queue_max,
-            long_queue: LONG_QUEUE_PER_THREAD * settings.threads.max(1),
+            budget,
         });
         let mut pool = Self { shared, threads: Vec::new() };
         for number in 0..settings.threads.max(1) {
@@ -151,7 +158,7 @@ impl HashPool {
         let oldest =
             [&queues.good, &queues.suspect].into_iter().filter_map(|it| it.values().next()?.since).min()?;
         let longest_wait = now.saturating_duration_since(oldest);
-        (waiting > self.shared.long_queue && longest_wait >= OVERLOAD_WAIT)
+        (waiting > LONG_QUEUE_PER_THREAD * queues.running.max(1) && longest_wait >= OVERLOAD_WAIT)
             .then_some(PoolOverload { waiting, longest_wait })
     }
 
@@ -160,23 +167,26 @@ impl HashPool {
         &self,
         requester: Requester,
         now: Instant,
+        memory_bytes: u64,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PoolError> {
-        self.submit(Some(requester), Some(now), job).await
+        self.submit(Some(requester), Some(now), memory_bytes, job).await
     }
 
     /// As [`Self::run`], for hashing a new password. These jobs run in order, and a flood of checks cannot starve them.
     pub async fn run_in_order<T: Send + 'static>(
         &self,
+        memory_bytes: u64,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PoolError> {
-        self.submit(None, None, job).await
+        self.submit(None, None, memory_bytes, job).await
     }
 
     async fn submit<T: Send + 'static>(
         &self,
         requester: Option<Requester>,
         since: Option<Instant>,
+        memory_bytes: u64,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PoolError> {
         let (answer, result) = oneshot::channel();
@@ -184,7 +194,7 @@ impl HashPool {
             // The requester may go away while the job runs; the result is not needed then.
             let _ = answer.send(job());
         });
-        let _queued = self.shared.enqueue(requester, HashJob { since, work })?;
+        let _queued = self.shared.enqueue(requester, HashJob { since, memory_bytes, work })?;
         result.await.map_err(|_| PoolError::Closing)
     }
 }
@@ -199,19 +209,23 @@ impl Queues {
         }
     }
 
-    fn take_next(&mut self, long_queue: usize) -> Option<HashJob> {
+    /// Takes the job whose turn it is, unless that job must wait for the memory of a running one.
+    fn take_next(&mut self, budget: &Arc<MemoryBudget>) -> Option<(HashJob, MemoryHold)> {
         let checks = if self.good.is_empty() { &mut self.suspect } else { &mut self.good };
         let is_new_password =
             !self.new_passwords.is_empty() && (self.is_turn_of_new_passwords || checks.is_empty());
-        self.is_turn_of_new_passwords = !is_new_password;
         let next = if is_new_password {
-            self.new_passwords.pop_first()
-        } else if checks.len() > long_queue {
-            checks.pop_last()
+            self.new_passwords.first_entry()
+        } else if checks.len() > LONG_QUEUE_PER_THREAD * (self.running + 1) {
+            checks.last_entry()
         } else {
-            checks.pop_first()
-        };
-        next.map(|(_, job)| job)
+            checks.first_entry()
+        }?;
+        let bytes = next.get().memory_bytes;
+        let hold = if self.running == 0 { budget.hold(bytes) } else { budget.try_hold(bytes)? };
+        self.is_turn_of_new_passwords = !is_new_password;
+        self.running += 1;
+        Some((next.remove(), hold))
     }
 }
 
@@ -244,15 +258,20 @@ impl Shared {
     fn work(&self) {
         let mut queues = self.queues.lock();
         while !queues.closing {
-            match queues.take_next(self.long_queue) {
-                Some(HashJob { work, .. }) => parking_lot::MutexGuard::unlocked(&mut queues, || {
-                    // A panic must not end the thread. The caller sees it as a closed result channel.
-                    if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
-                        tracing::error!(target: LOG_TARGET, "a password job panicked");
-                    }
-                }),
-                None => self.wake.wait(&mut queues),
-            }
+            let Some((job, hold)) = queues.take_next(&self.budget) else {
+                self.wake.wait(&mut queues);
+                continue;
+            };
+            // Further jobs may have waited for memory that is free now.
+            self.wake.notify_one();
+            parking_lot::MutexGuard::unlocked(&mut queues, || {
+                // A panic must not end the thread. The caller sees it as a closed result channel.
+                if std::panic::catch_unwind(std::panic::AssertUnwindSafe(job.work)).is_err() {
+                    tracing::error!(target: LOG_TARGET, "a password job panicked");
+                }
+                drop(hold);
+            });
+            queues.running -= 1;
         }
     }
 }
@@ -288,16 +307,20 @@ mod tests {
     use futures::future::join_all;
 
     use super::*;
+    use crate::budget::MemoryAllowance;
 
     /// A pool whose only thread is busy until the returned sender is dropped.
     fn blocked_pool(queue_max: usize) -> (HashPool, mpsc::Sender<()>) {
-        let pool = HashPool::start(PoolSettings { threads: 1, queue_max }).unwrap();
+        let pool = HashPool::start(PoolSettings { threads: 1, queue_max }, Arc::default()).unwrap();
         let ((release, hold), (begun, running)) = (mpsc::channel(), mpsc::channel());
         let work = Box::new(move || {
             begun.send(()).unwrap();
             hold.recv().ok();
         });
-        let queued = pool.shared.enqueue(Some(Requester::Good), HashJob { since: None, work }).unwrap();
+        let queued = pool
+            .shared
+            .enqueue(Some(Requester::Good), HashJob { since: None, memory_bytes: 0, work })
+            .unwrap();
         running.recv().unwrap();
         drop(queued);
         (pool, release)
@@ -314,8 +337,8 @@ mod tests {
         };
         let count = LONG_QUEUE_PER_THREAD + 2;
         let mut checks: Vec<_> =
-            (0..count).map(|it| pool.run(Requester::Good, now, note(it)).boxed()).collect();
-        checks.extend([100, 101].map(|it| pool.run_in_order(note(it)).boxed()));
+            (0..count).map(|it| pool.run(Requester::Good, now, 0, note(it)).boxed()).collect();
+        checks.extend([100, 101].map(|it| pool.run_in_order(0, note(it)).boxed()));
         for (number, check) in checks.iter_mut().enumerate() {
             let is_long = number > LONG_QUEUE_PER_THREAD;
             assert_eq!(pool.overload(now + OVERLOAD_WAIT).is_some(), is_long, "{number}");
@@ -328,15 +351,49 @@ mod tests {
         assert_eq!(pool.overload(now + OVERLOAD_WAIT), None);
     }
 
+    #[test]
+    fn as_many_jobs_run_as_fit_into_memory_and_at_least_one() {
+        // Each of 32 threads took 19 MiB, which got a node of 512 MiB killed.
+        for (held_bytes_max, admitted) in [(0, 1), (39, 3), (1000, 8)] {
+            let (budget, mut queues) = (Arc::new(MemoryBudget::default()), Queues::default());
+            budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
+            let job = || HashJob { since: None, memory_bytes: 10, work: Box::new(|| ()) };
+            queues.good.extend((0..8).map(|number| (number, job())));
+            let running: Vec<_> = std::iter::from_fn(|| queues.take_next(&budget)).collect();
+            assert_eq!((running.len(), queues.good.len()), (admitted, 8 - admitted));
+        }
+    }
+
+    #[tokio::test]
+    async fn all_threads_work_again_once_memory_is_free() {
+        let budget = Arc::new(MemoryBudget::default());
+        let allow = |held_bytes_max| {
+            budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
+        };
+        allow(0);
+        let pool = HashPool::start(PoolSettings { threads: 4, queue_max: 10 }, Arc::clone(&budget)).unwrap();
+        let (release, hold) = mpsc::channel::<()>();
+        let mut jobs = vec![pool.run_in_order(10, move || _ = hold.recv()).boxed()];
+        let all_threads = Arc::new(std::sync::Barrier::new(4));
+        for all_threads in vec![all_threads; 4] {
+            jobs.push(pool.run_in_order(10, move || _ = all_threads.wait()).boxed());
+        }
+        jobs.iter_mut().for_each(|job| assert_eq!(job.now_or_never(), None));
+        assert!(pool.waiting() >= 4);
+        allow(40);
+        drop(release);
+        assert!(join_all(jobs).await.iter().all(Result::is_ok));
+    }
+
     #[tokio::test]
     async fn a_cancelled_check_frees_its_place() {
         // Cancelled checks stayed in the queue, and filled it.
         let (pool, release) = blocked_pool(1);
         for _ in 0..3 {
-            assert_eq!(pool.run(Requester::Good, Instant::now(), || ()).now_or_never(), None);
+            assert_eq!(pool.run(Requester::Good, Instant::now(), 0, || ()).now_or_never(), None);
         }
         assert_eq!((pool.waiting(), pool.abandoned()), (0, 3));
         drop(release);
-        assert_eq!(pool.run(Requester::Good, Instant::now(), || 7).await, Ok(7));
+        assert_eq!(pool.run(Requester::Good, Instant::now(), 0, || 7).await, Ok(7));
     }
 }

@@ -119,6 +119,14 @@ impl StoredHash {
         }
     }
 
+    /// The memory that one verification takes.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        match &self.function {
+            Function::Argon2id(params) => u64::from(params.m_cost()) * 1024,
+            Function::Pbkdf2(_) | Function::Fast => 0,
+        }
+    }
+
     /// The number of 1 KiB blocks that Argon2id computes for one verification; 0 for other functions.
     pub(super) fn argon2_blocks(&self) -> u32 {
         match &self.function {

@@ -94,7 +94,7 @@ impl World {
             .map_err(|error| anyhow::anyhow!("the broker cannot be created: {error:?}"))?;
         // Before it there are no subscriptions with QoS 2 either.
         catalog.until_supported(Feature::MQTT_5).await?;
-        let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default())?);
+        let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default(), Arc::default())?);
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);
         let environment = Arc::new(Environment::new(

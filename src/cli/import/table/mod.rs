@@ -314,7 +314,7 @@ fn check_unique(
     }
 }
 
-/// Hashes passwords on all cores; each deliberately takes about 20 ms. Reuses an `earlier` hash of the same password,
+/// Hashes passwords in parallel; each deliberately takes about 20 ms. Reuses an `earlier` hash of the same password,
 /// because a new salt would make `rookery apply` replace the password and disconnect its clients.
 fn hashed(
     passwords: &[(usize, Zeroizing<String>)],
@@ -322,7 +322,7 @@ fn hashed(
 ) -> Result<Vec<(usize, String)>, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
-    let threads = thread::available_parallelism().map_or(1, usize::from);
+    let threads = crate::hashing::thread_count(HashCost::default());
     let parts = passwords.chunks(passwords.len().div_ceil(threads).max(1));
     let (progress, done) = (ProgressLine::new(), AtomicUsize::new(0));
     let hash = |part: &[(usize, Zeroizing<String>)]| -> Option<Vec<(usize, String)>> {

@@ -100,7 +100,7 @@ impl World {
         let broker =
             create_broker(&certificate, if catalog.supports(Feature::PERSISTENT_SESSIONS) { 60 } else { 0 });
         catalog.propose(Command::Mutate(broker)).await.expect("the broker is created");
-        let verifier = Arc::new(PasswordVerifier::start(passwords).expect("threads"));
+        let verifier = Arc::new(PasswordVerifier::start(passwords, Arc::default()).expect("threads"));
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);
         let settings = ConnectionSettings {
