@@ -5,7 +5,7 @@
 //! [`body`] buffers the request, [`iam`] identifies the caller, [`access`] checks the role, [`consistency`] decides
 //! whether to catch up with the leader, [`validate`] checks the fields, and a handler in [`grpc`] responds. [`error`]
 //! maps failures to status codes. [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`]
-//! adds to the response.
+//! adds to the response. Listings and large requests wait in [`admission`] while memory is short.
 //!
 //! Handlers use these modules:
 //! * [`convert`], [`credential`], [`update_mask`] and [`packed`] convert between API and domain types.
@@ -21,6 +21,7 @@
 //! lower modules see only domain types. Without a token, a caller can only check the node's health and obtain a token.
 
 pub mod access;
+mod admission;
 pub mod audit;
 mod body;
 mod consistency;

@@ -46,6 +46,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tower::ServiceBuilder;
 
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
+use super::admission::AdmissionLayer;
 use super::device_csv;
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
@@ -191,6 +192,7 @@ pub async fn serve(
         .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max));
     let service = ServiceBuilder::new()
         .layer(headers)
+        .layer(AdmissionLayer::new(&backend.budget, limits.request_bytes_max))
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
         .layer(TraceLayer)

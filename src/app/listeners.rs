@@ -271,6 +271,7 @@ fn serve_api(
         operators: Arc::<ClusterOperators>::clone(parts.operators),
         auditor: Arc::new(Auditor::new(parts.audit_log.clone())),
         logins: Arc::clone(parts.logins),
+        budget: Arc::clone(parts.environment.budget()),
     };
     let streams = stream::unfold(receiver, async |mut receiver| {
         loop {

@@ -3,6 +3,9 @@
 //! Only measured memory decides how much work may start. Each measurement renews the *credit*, which work spends by
 //! estimates and never gets back, so errors do not accumulate. Work that needs much memory for a short time takes a
 //! [`MemoryHold`] instead, and work that allocates only after a later measurement keeps a [`MemoryPromise`].
+//! Work of one kind waits for its holds in a [`queue`].
+
+pub mod queue;
 
 use std::pin::pin;
 use std::sync::Arc;

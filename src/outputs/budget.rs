@@ -11,6 +11,18 @@ pub const BYTES_MAX: usize = 64 << 20;
 /// The bytes of text that one step scans.
 const BYTES_PER_STEP: usize = 32;
 
+thread_local! {
+    /// The most bytes that a finished budget of this thread has used.
+    static PEAK_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Runs `work`, and also returns the most bytes that one of its budgets has used.
+pub(crate) fn with_peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    PEAK_BYTES.set(0);
+    let result = work();
+    (result, PEAK_BYTES.get().min(BYTES_MAX))
+}
+
 /// The limit that was exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OverBudget {
@@ -25,6 +37,12 @@ pub enum OverBudget {
 pub struct Budget {
     steps: Cell<usize>,
     bytes: Cell<usize>,
+}
+
+impl Drop for Budget {
+    fn drop(&mut self) {
+        PEAK_BYTES.set(PEAK_BYTES.get().max(self.bytes.get()));
+    }
 }
 
 impl Budget {

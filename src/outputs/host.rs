@@ -25,7 +25,8 @@ pub(crate) struct OutputHost {
 impl OutputHost {
     pub fn new(egress: Arc<Egress>, memory_bytes_max: usize) -> Self {
         let environment = Arc::clone(&egress.environment);
-        Self { environment, egress, memory_bytes_max, render_threads: RenderThreads::default() }
+        let render_threads = RenderThreads::new(environment.budget());
+        Self { environment, egress, memory_bytes_max, render_threads }
     }
 
     /// Submits commands to a partition, in order. The result is true once they are applied, or false if this node's

@@ -99,7 +99,8 @@ static REFLECTION: LazyLock<Method> = LazyLock::new(|| Method::foreign(Needed::T
 static UNKNOWN: LazyLock<Method> =
     LazyLock::new(|| Method::foreign(Needed::Action(ApiAction::Change), "UnknownMethod"));
 
-fn path_of(method: &MethodDescriptor) -> String {
+/// The gRPC path of a method, `/package.Service/Method`.
+pub fn path_of(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Name;
+use rookery_engine::budget::MemoryBudget;
 use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
@@ -60,6 +61,8 @@ pub struct Backend {
     pub auditor: Arc<Auditor>,
     /// Counts the results of single sign-on.
     pub logins: Arc<LoginCounters>,
+    /// The node's memory budget.
+    pub budget: Arc<MemoryBudget>,
 }
 
 /// An accepted call: authenticated, authorized and valid by the annotated rules.

@@ -94,7 +94,19 @@ where
     }
 }
 
-fn is_grpc(request: &Request<Body>) -> bool {
+/// The gRPC path of the method that a request calls through either protocol. `None` if no REST route matches.
+pub fn called_path(request: &Request<Body>) -> Option<&str> {
+    if is_grpc(request) {
+        return Some(request.uri().path());
+    }
+    match ROUTES.find(request.method(), request.uri().path()) {
+        RouteMatch::Route(route, _) => Some(route.path.path()),
+        RouteMatch::OtherMethods(_) | RouteMatch::Nothing => None,
+    }
+}
+
+/// Whether a request uses gRPC rather than REST.
+pub fn is_grpc(request: &Request<Body>) -> bool {
     let content_type = request.headers().get(CONTENT_TYPE);
     content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }

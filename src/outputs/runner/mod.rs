@@ -39,7 +39,7 @@ use crate::host::OutputHost;
 use crate::pace::now;
 use crate::record::Renderer;
 use crate::targets;
-use crate::turns::TurnQueue;
+use crate::turns::{TurnQueue, ValueMemory};
 
 /// Acknowledgements are batched for this long, because each costs a Raft log entry. Messages delivered within this
 /// window may be sent again after a node failure.
@@ -186,6 +186,7 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
                     lanes,
                     memory: RecordMemory::default(),
                     rendering: TurnQueue::default(),
+                    values: ValueMemory::default(),
                     pace: Arc::default(),
                     evidence: TargetEvidence::default(),
                     changed: Notify::new(),

@@ -46,6 +46,7 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
         // Such an output gains nothing from large batches, and needs memory for many.
         body_bytes_left = body_bytes_left.min(state.memory.limit().div_ceil(2 * definition.parallel));
     }
+    let payload_bytes = messages.iter().map(|it| it.message.payload.len()).max().unwrap_or(0);
     let mut batch = RenderedBatch {
         messages: Vec::with_capacity(messages.len()),
         rest: messages.into(),
@@ -59,7 +60,9 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
     loop {
         let is_backlogged = batch.spent >= TURN;
         let shared = Arc::clone(state);
-        batch = state.host.render_threads.run(is_backlogged, move || batch.take_turn(&shared)).await?;
+        let turn = move || shared.values.measure(|| batch.take_turn(&shared));
+        let memory_bytes = TURN_BYTES_MAX + state.values.expected(payload_bytes);
+        batch = state.host.render_threads.run(is_backlogged, memory_bytes, turn).await?;
         let is_full = batch.body_bytes_left == 0 || state.memory.free() == 0;
         if batch.rest.is_empty() || is_full || batch.spent >= RENDERING_MAX {
             return Some(batch);

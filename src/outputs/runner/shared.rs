@@ -17,7 +17,7 @@ use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;
 use crate::targets::contract::OutputTarget;
-use crate::turns::TurnQueue;
+use crate::turns::{TurnQueue, ValueMemory};
 
 /// A longer pause shows in the status even if no message is failing. Shorter pauses are ordinary throttling.
 const UNREPORTED_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -36,6 +36,7 @@ pub(super) struct RunnerState {
     pub memory: RecordMemory,
     /// The batches that are being rendered.
     pub rendering: TurnQueue,
+    pub values: ValueMemory,
     pub pace: Arc<Pace>,
     pub evidence: TargetEvidence,
     /// Tells the runner that its lanes have changed.
