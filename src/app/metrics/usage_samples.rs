@@ -24,6 +24,11 @@ pub fn memory(parts: &ListenerParts<'_>) -> Source {
                 report.memory_used_bytes,
             ),
             Sample::gauge(
+                "memory_socket_bytes",
+                "The part of the used memory that the kernel holds for sockets",
+                sharing.socket_bytes(),
+            ),
+            Sample::gauge(
                 "memory_limit_bytes",
                 "The memory limit of this node; 0 if unknown",
                 report.memory_limit_bytes.unwrap_or_default(),

@@ -20,7 +20,9 @@ pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> 
     let mut parts = catalog.memory_breakdown();
     for space in environment.spaces.all() {
         parts.add(MemoryPart::Sessions, space.subscriptions() as u64 * SUBSCRIPTION_BYTES);
+        parts.add(MemoryPart::Sessions, space.filter_level_bytes());
     }
+    parts.add(MemoryPart::Sessions, environment.spaces.groups.memory_bytes());
     parts.add(MemoryPart::StoredMessages, environment.catalog.bytes_held_by_snapshot());
 
     for shard in environment.shards.iter() {

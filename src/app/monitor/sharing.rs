@@ -13,7 +13,7 @@ use rookery_engine::actors::environment::Environment;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
-use rookery_engine::domain::memory_parts::MemoryBreakdown;
+use rookery_engine::domain::memory_parts::{MemoryBreakdown, MemoryPart};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::observe::memory;
 use rookery_engine::store::Store;
@@ -52,6 +52,7 @@ pub struct SharingMonitor {
     configured_memory_bytes: Option<u64>,
     memory: Mutex<MemoryUse>,
     breakdown: Mutex<MemoryBreakdown>,
+    socket_bytes: Mutex<u64>,
     peer_memory: Mutex<Vec<MemoryUse>>,
     queue_bytes: Mutex<QueuedBytes>,
     reports: Mutex<Arc<Vec<(String, NodeUsage)>>>,
@@ -70,6 +71,7 @@ impl SharingMonitor {
             configured_memory_bytes,
             memory: Mutex::new(memory::measure(configured_memory_bytes)),
             breakdown: Mutex::default(),
+            socket_bytes: Mutex::default(),
             peer_memory: Mutex::default(),
             queue_bytes: Mutex::default(),
             reports: Mutex::default(),
@@ -101,6 +103,11 @@ impl SharingMonitor {
                 .into(),
             compaction_bytes: if_limiting(storage.uncompacted_bytes.load(Ordering::Relaxed)),
         }
+    }
+
+    /// The part of the used memory that the kernel holds for sockets.
+    pub fn socket_bytes(&self) -> u64 {
+        *self.socket_bytes.lock()
     }
 
     /// The reports of the latest poll, with the names of the peers. This node's own report has an empty name.
@@ -152,7 +159,10 @@ impl SharingMonitor {
         let catalog = self.environment.catalog.view();
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);
-        let breakdown = memory_parts::estimate(&catalog, &self.environment, &self.store);
+        let mut breakdown = memory_parts::estimate(&catalog, &self.environment, &self.store);
+        let socket_bytes = memory::socket_bytes(self.configured_memory_bytes);
+        breakdown.add(MemoryPart::Connections, socket_bytes);
+        *self.socket_bytes.lock() = socket_bytes;
         *self.breakdown.lock() = breakdown;
         reports.push((String::new(), self.report()));
         self.limit_queues(&catalog, &reports);
@@ -205,6 +215,7 @@ impl SharingMonitor {
             let of_clients = self.environment.spaces.find(&id).map_or(0, |space| {
                 space.traffic.connections() * CONNECTION_BYTES
                     + space.subscriptions() as u64 * SUBSCRIPTION_BYTES
+                    + space.filter_level_bytes()
             });
             ledger.add(
                 folder,

@@ -99,11 +99,34 @@ impl MemoryBreakdown {
         self.0[part as usize]
     }
 
-    /// All parts, largest first. The rest of `used_bytes` counts as [`MemoryPart::Other`].
+    /// All parts, largest first. The rest of `used_bytes` counts as [`MemoryPart::Other`]. Estimates that exceed
+    /// `used_bytes` shrink in proportion, so the parts always add up to the measurement.
     pub fn ranked(mut self, used_bytes: u64) -> [(MemoryPart, u64); MemoryPart::ALL.len()] {
+        let estimated: u64 = self.0.iter().sum();
+        // The measurement is 0 on systems that do not report one.
+        if (1..estimated).contains(&used_bytes) {
+            self.0 =
+                self.0.map(|it| (u128::from(it) * u128::from(used_bytes) / u128::from(estimated)) as u64);
+        }
         self.add(MemoryPart::Other, used_bytes.saturating_sub(self.0.iter().sum()));
         let mut parts = MemoryPart::ALL.map(|part| (part, self.get(part)));
         parts.sort_by_key(|(_, bytes)| Reverse(*bytes));
         parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_add_up_to_the_measurement() {
+        // `usage` showed 235 MiB of connections in a process of 36 MiB.
+        let mut breakdown = MemoryBreakdown::default();
+        breakdown.add(MemoryPart::Connections, 900);
+        breakdown.add(MemoryPart::Devices, 300);
+        for (used_bytes, expected) in [(1300, [900, 300, 100, 0]), (102, [76, 25, 1, 0])] {
+            assert_eq!(breakdown.ranked(used_bytes).map(|(_, bytes)| bytes)[..4], expected);
+        }
     }
 }

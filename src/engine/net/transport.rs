@@ -17,6 +17,7 @@ use tokio_rustls::server::TlsStream;
 use super::{records, socket};
 use crate::actors::shard::buffer::UnsentData;
 use crate::domain::principal::Principal;
+use crate::observe::memory::CountedSocket;
 
 static TLS_STREAMS: AtomicU64 = AtomicU64::new(0);
 
@@ -27,7 +28,10 @@ pub fn open_tls_streams() -> u64 {
 
 /// A socket that can be taken off one runtime and put on another while a TLS layer owns it.
 #[derive(Debug)]
-pub struct Socket(State);
+pub struct Socket {
+    state: State,
+    _counted: CountedSocket,
+}
 
 #[derive(Debug)]
 enum State {
@@ -40,13 +44,13 @@ enum State {
 impl Socket {
     /// Wraps a stream that is registered with the current runtime.
     pub fn new(stream: TcpStream) -> Self {
-        Self(State::Attached(stream))
+        Self { state: State::Attached(stream), _counted: CountedSocket::default() }
     }
 
     /// Takes the socket off its runtime.
     fn detach(&mut self) -> io::Result<()> {
-        if let State::Attached(stream) = std::mem::replace(&mut self.0, State::Lost) {
-            self.0 = State::Detached(stream.into_std()?);
+        if let State::Attached(stream) = std::mem::replace(&mut self.state, State::Lost) {
+            self.state = State::Detached(stream.into_std()?);
             return Ok(());
         }
         Err(io::ErrorKind::NotConnected.into())
@@ -54,15 +58,15 @@ impl Socket {
 
     /// Registers the socket with the current runtime.
     fn attach(&mut self) -> io::Result<()> {
-        if let State::Detached(stream) = std::mem::replace(&mut self.0, State::Lost) {
-            self.0 = State::Attached(TcpStream::from_std(stream)?);
+        if let State::Detached(stream) = std::mem::replace(&mut self.state, State::Lost) {
+            self.state = State::Attached(TcpStream::from_std(stream)?);
             return Ok(());
         }
         Err(io::ErrorKind::NotConnected.into())
     }
 
     fn attached(&mut self) -> io::Result<Pin<&mut TcpStream>> {
-        match &mut self.0 {
+        match &mut self.state {
             State::Attached(stream) => Ok(Pin::new(stream)),
             State::Detached(_) | State::Lost => Err(io::ErrorKind::NotConnected.into()),
         }

@@ -1,20 +1,61 @@
 //! Measures the process's memory against the limit of its cgroup (v1 or v2), or against the memory of the machine.
 //!
 //! The page cache does not count as used, because the kernel reclaims it before it kills a process.
+//! The kernel's memory for sockets counts wherever it can get the process killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::domain::memory::MemoryUse;
 
-/// The names that differ between the two versions of cgroups.
+/// The kernel's memory for an open TCP socket, without its buffers.
+const SOCKET_BYTES: u64 = 4096;
+/// The part of [`SOCKET_BYTES`] for the inode and the dentry. cgroup v2 reports that part as reclaimable, together with
+/// the caches of files, although the kernel cannot reclaim it while the socket is open.
+const PINNED_SOCKET_BYTES: u64 = 1024;
+/// The limit is detected again after this long, because a running container can be resized.
+const LIMIT_LIFETIME: Duration = Duration::from_millis(250);
+/// The counter in `memory.stat` of cgroup v2 for the buffers of sockets.
+const SOCKET_BUFFERS: &str = "sock";
+
+static OPEN_SOCKETS: AtomicU64 = AtomicU64::new(0);
+
+/// Counts a client's socket toward the measured memory until it is dropped.
+#[derive(Debug)]
+pub struct CountedSocket(());
+
+impl Default for CountedSocket {
+    fn default() -> Self {
+        OPEN_SOCKETS.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for CountedSocket {
+    fn drop(&mut self) {
+        OPEN_SOCKETS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// What differs between the two versions of cgroups.
 struct CgroupVersion {
     /// An entry of the controller list in `/proc/self/cgroup`.
     controller: &'static str,
     mount: &'static str,
     limit_files: &'static [&'static str],
+    /// The entry in `memory.stat` with the lowest limit of all ancestors, including those outside the container.
+    inherited_limit: Option<&'static str>,
     /// The counters in `memory.stat` for memory that cannot be reclaimed.
     counters: &'static [&'static str],
+    /// The part of [`SOCKET_BYTES`] that the counters omit.
+    omitted_socket_bytes: u64,
+    /// A file that is missing, or has 0, if the cgroup does not pay for kernel memory.
+    kernel_usage_file: Option<&'static str>,
 }
 
 /// On a machine with both hierarchies, the memory controller belongs to v1 if it is listed there.
@@ -23,20 +64,54 @@ static VERSIONS: [CgroupVersion; 2] = [
         controller: "memory",
         mount: "sys/fs/cgroup/memory",
         limit_files: &["memory.limit_in_bytes"],
+        inherited_limit: Some("hierarchical_memory_limit"),
         counters: &["total_rss", "total_shmem"],
+        omitted_socket_bytes: SOCKET_BYTES,
+        kernel_usage_file: Some("memory.kmem.usage_in_bytes"),
     },
     CgroupVersion {
         controller: "",
         mount: "sys/fs/cgroup",
         limit_files: &["memory.max", "memory.high"],
-        counters: &["anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"],
+        inherited_limit: None,
+        counters: &["anon", "shmem", SOCKET_BUFFERS, "kernel_stack", "pagetables", "slab_unreclaimable"],
+        omitted_socket_bytes: PINNED_SOCKET_BYTES,
+        kernel_usage_file: None,
     },
 ];
 
-/// Measures now. A `configured` limit replaces the detected one. The limit is read each time, because a running
-/// container can be resized.
+/// What limits the process, and where its usage is reported. Detecting this takes a dozen files, and a measurement
+/// only one or two.
+enum MemoryLimit {
+    /// `node.memory_bytes_max`, which limits the process's own memory without the kernel's.
+    Configured(u64),
+    Cgroup {
+        bytes: u64,
+        version: &'static CgroupVersion,
+        statistics: PathBuf,
+        pays_for_sockets: bool,
+    },
+    Machine {
+        bytes: u64,
+        /// The `memory.stat` of the process's own cgroup, if that can report socket buffers.
+        statistics: Option<PathBuf>,
+    },
+}
+
+struct Measurement {
+    memory: MemoryUse,
+    /// The part of the used bytes that the kernel holds for sockets.
+    socket_bytes: u64,
+}
+
+/// Measures now. A `configured` limit replaces the detected one.
 pub fn measure(configured: Option<u64>) -> MemoryUse {
-    measure_below(Path::new("/"), configured)
+    measure_now(configured).memory
+}
+
+/// The part of the [measured](measure) memory that the kernel holds for sockets and their buffers.
+pub fn socket_bytes(configured: Option<u64>) -> u64 {
+    measure_now(configured).socket_bytes
 }
 
 /// How much more this process can allocate without swapping or reaching its limit. Unlimited without `/proc`.
@@ -45,52 +120,108 @@ pub fn available_bytes() -> u64 {
 }
 
 fn available_below(root: &Path) -> u64 {
-    let MemoryUse { used_bytes, limit_bytes } = measure_below(root, None);
+    let MemoryUse { used_bytes, limit_bytes } = MemoryLimit::detect(root).measure(root, 0).memory;
     let of_machine = number(&read(&root.join("proc/meminfo")), "MemAvailable:");
     limit_bytes.saturating_sub(used_bytes).min(of_machine.map_or(u64::MAX, |kib| kib * 1024))
 }
 
-fn measure_below(root: &Path, configured: Option<u64>) -> MemoryUse {
-    let bytes = |file, key| number(&read(&root.join(file)), key).map(|kib| kib * 1024);
-    let of_process = |limit_bytes| MemoryUse {
-        used_bytes: bytes("proc/self/status", "RssAnon:").unwrap_or(0),
-        limit_bytes,
-    };
-    if let Some(limit_bytes) = configured {
-        return of_process(limit_bytes);
+fn measure_now(configured: Option<u64>) -> Measurement {
+    static DETECTED: Mutex<Option<(Instant, Arc<MemoryLimit>)>> = Mutex::new(None);
+    let (root, sockets) = (Path::new("/"), OPEN_SOCKETS.load(Ordering::Relaxed));
+    if let Some(bytes) = configured {
+        return MemoryLimit::Configured(bytes).measure(root, sockets);
     }
-    let machine_bytes = bytes("proc/meminfo", "MemTotal:").unwrap_or(u64::MAX);
-    let Some((version, directory, limit_bytes)) =
-        limiting_cgroup(root).filter(|(.., limit)| *limit < machine_bytes)
-    else {
-        return of_process(machine_bytes);
-    };
-    let statistics = read(&directory.join("memory.stat"));
-    match version.counters.iter().filter_map(|key| number(&statistics, key)).sum() {
-        // Some container runtimes show the limit without statistics.
-        0 => of_process(limit_bytes),
-        used_bytes => MemoryUse { used_bytes, limit_bytes },
+    let recent = DETECTED.lock().clone().filter(|(at, _)| at.elapsed() < LIMIT_LIFETIME);
+    let (_, limit) = recent.unwrap_or_else(|| {
+        let detected = (Instant::now(), Arc::new(MemoryLimit::detect(root)));
+        *DETECTED.lock() = Some(detected.clone());
+        detected
+    });
+    limit.measure(root, sockets)
+}
+
+impl MemoryLimit {
+    fn detect(root: &Path) -> Self {
+        let total_kib = number(&read(&root.join("proc/meminfo")), "MemTotal:");
+        let machine_bytes = total_kib.map_or(u64::MAX, |kib| kib * 1024);
+        let Some((version, directories)) = own_cgroups(root) else {
+            return Self::Machine { bytes: machine_bytes, statistics: None };
+        };
+        match version.lowest_limit(&directories).filter(|(_, bytes)| *bytes < machine_bytes) {
+            Some((directory, bytes)) => Self::Cgroup {
+                bytes,
+                version,
+                statistics: directory.join("memory.stat"),
+                pays_for_sockets: version
+                    .kernel_usage_file
+                    .is_none_or(|file| value(&directory.join(file)).is_some_and(|bytes| bytes > 0)),
+            },
+            None => {
+                let own = directories.first().filter(|_| version.counters.contains(&SOCKET_BUFFERS));
+                Self::Machine { bytes: machine_bytes, statistics: own.map(|it| it.join("memory.stat")) }
+            }
+        }
+    }
+
+    fn measure(&self, root: &Path, sockets: u64) -> Measurement {
+        let measurement = |used_bytes, limit_bytes, socket_bytes| Measurement {
+            memory: MemoryUse { used_bytes, limit_bytes },
+            socket_bytes,
+        };
+        let of_process = |limit_bytes, socket_bytes| {
+            let own_kib = number(&read(&root.join("proc/self/status")), "RssAnon:").unwrap_or(0);
+            measurement(own_kib * 1024 + socket_bytes, limit_bytes, socket_bytes)
+        };
+        match self {
+            Self::Configured(bytes) => of_process(*bytes, 0),
+            Self::Machine { bytes, statistics } => {
+                let buffers = statistics.as_ref().and_then(|file| number(&read(file), SOCKET_BUFFERS));
+                of_process(*bytes, sockets * SOCKET_BYTES + buffers.unwrap_or(0))
+            }
+            Self::Cgroup { bytes, version, statistics, pays_for_sockets } => {
+                let (statistics, sockets) = (read(statistics), if *pays_for_sockets { sockets } else { 0 });
+                let socket_bytes = sockets * SOCKET_BYTES + number(&statistics, SOCKET_BUFFERS).unwrap_or(0);
+                match version.counters.iter().filter_map(|key| number(&statistics, key)).sum::<u64>() {
+                    // Some container runtimes show the limit without statistics.
+                    0 => of_process(*bytes, socket_bytes),
+                    counted => {
+                        measurement(counted + sockets * version.omitted_socket_bytes, *bytes, socket_bytes)
+                    }
+                }
+            }
+        }
     }
 }
 
-/// The cgroup with the lowest limit, among that of the process and its ancestors. In a container without a cgroup
-/// namespace only the last ancestor exists: the root of the mount, which is the container's own cgroup.
-fn limiting_cgroup(root: &Path) -> Option<(&'static CgroupVersion, PathBuf, u64)> {
+/// The directories of the process's cgroup and of its ancestors, innermost first. In a container without a cgroup
+/// namespace only the last one exists: the root of the mount, which is the container's own cgroup.
+fn own_cgroups(root: &Path) -> Option<(&'static CgroupVersion, Vec<PathBuf>)> {
     let memberships = read(&root.join("proc/self/cgroup"));
-    let (version, own) = VERSIONS.iter().find_map(|version| {
+    VERSIONS.iter().find_map(|version| {
         let mut lines = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
-        let (_, path) =
+        let (_, own) =
             lines.find(|(controllers, _)| controllers.split(',').any(|it| it == version.controller))?;
-        Some((version, Path::new(path)))
-    })?;
-    let limited = own.ancestors().filter_map(|path| {
-        let directory = root.join(version.mount).join(path);
-        let limits =
-            version.limit_files.iter().filter_map(|it| read(&directory.join(it)).trim().parse::<u64>().ok());
-        let limit = limits.min()?;
-        Some((version, directory, limit))
-    });
-    limited.min_by_key(|(.., limit)| *limit)
+        let directories = Path::new(own).ancestors().map(|path| root.join(version.mount).join(path));
+        Some((version, directories.filter(|it| it.is_dir()).collect()))
+    })
+}
+
+impl CgroupVersion {
+    /// The cgroup with the lowest limit. The limit of an invisible ancestor applies to the usage of a visible cgroup.
+    fn lowest_limit<'a>(&self, directories: &'a [PathBuf]) -> Option<(&'a PathBuf, u64)> {
+        let limited = directories.iter().filter_map(|directory| {
+            Some((directory, self.limit_files.iter().filter_map(|it| value(&directory.join(it))).min()?))
+        });
+        let (directory, own) = limited.min_by_key(|(_, limit)| *limit)?;
+        let inherited =
+            self.inherited_limit.and_then(|key| number(&read(&directory.join("memory.stat")), key));
+        Some((directory, inherited.map_or(own, |inherited| inherited.min(own))))
+    }
+}
+
+/// The number that is the whole content of a file.
+fn value(path: &Path) -> Option<u64> {
+    read(path).trim().parse().ok()
 }
 
 fn read(path: &Path) -> String {
@@ -126,7 +257,9 @@ mod tests {
 
     /// Used bytes and limit.
     fn measured(memberships: &str, files: &[(&str, &str)], configured: Option<u64>) -> (u64, u64) {
-        let memory = measure_below(machine(memberships, files).path(), configured);
+        let root = machine(memberships, files);
+        let limit = configured.map_or_else(|| MemoryLimit::detect(root.path()), MemoryLimit::Configured);
+        let memory = limit.measure(root.path(), 0).memory;
         (memory.used_bytes, memory.limit_bytes)
     }
 
@@ -161,6 +294,42 @@ mod tests {
     fn version_1_is_found_in_a_container_without_a_cgroup_namespace() {
         let files = [("memory/memory.limit_in_bytes", "7000\n"), ("memory/memory.stat", "total_rss 40\n")];
         assert_eq!(measured("5:cpu:/\n4:memory:/docker/abc\n0::/\n", &files, None), (40, 7000));
+    }
+
+    #[test]
+    fn version_1_adopts_the_limit_of_an_invisible_parent() {
+        // A container in an ECS task assumed that it had the whole machine.
+        for (own, limit) in [("9223372036854771712", 7000), ("8000", 7000), ("6000", 6000)] {
+            let statistics = "hierarchical_memory_limit 7000\ntotal_rss 40\n";
+            let files = [("memory/memory.limit_in_bytes", own), ("memory/memory.stat", statistics)];
+            assert_eq!(measured("4:memory:/task/container\n", &files, None), (40, limit));
+        }
+    }
+
+    #[test]
+    fn sockets_count_where_the_container_or_the_machine_pays_for_them() {
+        // Idle connections got a node killed while it measured 85%.
+        let with_ten_sockets = |memberships, files: &[(&str, &str)]| {
+            let root = machine(memberships, files);
+            let measured = MemoryLimit::detect(root.path()).measure(root.path(), 10);
+            (measured.memory.used_bytes, measured.socket_bytes)
+        };
+        let statistics = "anon 100\nsock 20\nslab_unreclaimable 30720\nslab_reclaimable 999999\n";
+        for (limit, used) in [("90000", 100 + 20 + 40_960), ("max", 2048 + 20 + 40_960)] {
+            let files = [("memory.max", limit), ("memory.stat", statistics)];
+            assert_eq!(with_ten_sockets("0::/\n", &files), (used, 20 + 40_960));
+        }
+        for (kernel_usage, sockets) in [("50000", 40_960), ("0", 0)] {
+            let files = [
+                ("memory/memory.limit_in_bytes", "90000"),
+                ("memory/memory.stat", "total_rss 40\n"),
+                ("memory/memory.kmem.usage_in_bytes", kernel_usage),
+            ];
+            assert_eq!(with_ten_sockets("4:memory:/\n", &files), (40 + sockets, sockets));
+        }
+        assert_eq!(with_ten_sockets("", &[]), (2048 + 40_960, 40_960));
+        let configured = MemoryLimit::Configured(50_000).measure(machine("", &[]).path(), 10);
+        assert_eq!((configured.memory.used_bytes, configured.socket_bytes), (2048, 0));
     }
 
     #[test]

@@ -53,7 +53,7 @@ def explained(node):
     def measure():
         # The node updates its estimates once a second.
         let_time_pass(3)
-        return node.heap_bytes(), memory_parts(node) | {"other": 0}
+        return node.heap_bytes() + node.metric("memory_socket_bytes"), memory_parts(node) | {"other": 0}
 
     heap_before, before = measure()
     yield

@@ -339,6 +339,11 @@ impl Space {
         self.index.read().len()
     }
 
+    /// The memory that the levels of wildcard filters take in the index.
+    pub fn filter_level_bytes(&self) -> u64 {
+        self.index.read().level_bytes() as u64
+    }
+
     /// Whether a session of the cluster subscribes to monitoring topics of the space.
     pub fn is_monitored(&self) -> bool {
         self.monitoring.load(Ordering::Relaxed) > 0 || self.is_monitored_by_applications()

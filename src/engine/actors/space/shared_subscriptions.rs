@@ -1,8 +1,8 @@
 //! A view of the cluster's shared subscriptions and their connected members, for routing.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::RwLock;
 
@@ -14,6 +14,13 @@ use crate::domain::queue::QueueId;
 use crate::domain::session::SessionId;
 use crate::domain::subscription::SubscriptionOptions;
 use crate::mqtt::version::Version;
+
+/// The estimated memory of a shared subscription in the catalog and in this view.
+const SHARED_SUBSCRIPTION_BYTES: u64 = 1000;
+/// The estimated memory of one partition's empty queue.
+const QUEUE_BYTES: u64 = 400;
+/// The estimated memory of one thread's waiting request to one partition, on both sides.
+const REQUEST_BYTES: u64 = 1200;
 
 /// A member that is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +83,14 @@ impl LiveSharedSubscription {
         }
     }
 
+    /// The memory without any message. A waiting request counts on the consumer's node, although the partition's leader
+    /// has part of that request.
+    fn memory_bytes(&self) -> u64 {
+        let here = self.members.iter().filter(|member| member.node_id.is_none());
+        let consumers = here.map(|member| member.slot.shard).collect::<BTreeSet<_>>().len() as u64;
+        SHARED_SUBSCRIPTION_BYTES + u64::from(self.partitions) * (QUEUE_BYTES + consumers * REQUEST_BYTES)
+    }
+
     /// The position of the member whose turn it is.
     #[inline]
     pub fn turn(&self) -> usize {
@@ -97,16 +112,24 @@ impl LiveSharedSubscription {
 
 /// All shared subscriptions, maintained by the catalog observer. This lock is always taken last.
 #[derive(Debug, Default)]
-pub struct LiveSharedSubscriptions(RwLock<HashMap<QueueId, Arc<LiveSharedSubscription>>>);
+pub struct LiveSharedSubscriptions {
+    by_id: RwLock<HashMap<QueueId, Arc<LiveSharedSubscription>>>,
+    memory_bytes: AtomicU64,
+}
 
 impl LiveSharedSubscriptions {
     /// The shared subscription, unless it has ended.
     pub fn get(&self, id: QueueId) -> Option<Arc<LiveSharedSubscription>> {
-        self.0.read().get(&id).cloned()
+        self.by_id.read().get(&id).cloned()
     }
 
     pub fn ids(&self) -> Vec<QueueId> {
-        self.0.read().keys().copied().collect()
+        self.by_id.read().keys().copied().collect()
+    }
+
+    /// The estimated memory of all shared subscriptions on this node, without their messages.
+    pub fn memory_bytes(&self) -> u64 {
+        self.memory_bytes.load(Ordering::Relaxed)
     }
 
     /// Refreshes one shared subscription from the catalog.
@@ -115,9 +138,11 @@ impl LiveSharedSubscriptions {
         let after = catalog
             .shared_subscription(id.shared_subscription_id())
             .map(|group| Arc::new(LiveSharedSubscription::new(group, catalog, own_node, turn)));
-        match after {
-            Some(after) => self.0.write().insert(id, after),
-            None => self.0.write().remove(&id),
+        self.memory_bytes.fetch_add(after.as_ref().map_or(0, |it| it.memory_bytes()), Ordering::Relaxed);
+        let before = match after {
+            Some(after) => self.by_id.write().insert(id, after),
+            None => self.by_id.write().remove(&id),
         };
+        self.memory_bytes.fetch_sub(before.map_or(0, |it| it.memory_bytes()), Ordering::Relaxed);
     }
 }

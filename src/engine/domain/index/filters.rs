@@ -26,6 +26,8 @@ pub(super) enum FilterIndex<K> {
 pub(super) struct ManyFilters<K> {
     exact: BTreeMap<SmolStr, SubscriberSet<K>>,
     wild: Trie<K>,
+    /// The memory of the nodes in `wild`.
+    level_bytes: usize,
 }
 
 impl<K> Default for FilterIndex<K> {
@@ -47,7 +49,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
                     few.push((filter.clone(), SubscriberSet::one(own, granted)));
                     return true;
                 }
-                let mut many = ManyFilters { exact: BTreeMap::new(), wild: Trie::default() };
+                let mut many = ManyFilters { exact: BTreeMap::new(), wild: Trie::default(), level_bytes: 0 };
                 for (filter, set) in few.drain(..) {
                     set.for_each(|subscriber, granted| {
                         many.insert(&filter, subscriber, granted);
@@ -104,6 +106,22 @@ impl<K: Copy + Ord> FilterIndex<K> {
         }
     }
 
+    /// The memory that the levels of wildcard filters take.
+    pub(super) fn level_bytes(&self) -> usize {
+        match self {
+            Self::Few(_) => 0,
+            Self::Many(many) => many.level_bytes,
+        }
+    }
+
+    /// Applies a change, and keeps `total` equal to the sum of [`Self::level_bytes`] over many indices.
+    pub(super) fn counted_in<T>(&mut self, total: &mut usize, change: impl FnOnce(&mut Self) -> T) -> T {
+        *total -= self.level_bytes();
+        let result = change(self);
+        *total += self.level_bytes();
+        result
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         match self {
             Self::Few(few) => few.is_empty(),
@@ -115,7 +133,7 @@ impl<K: Copy + Ord> FilterIndex<K> {
 impl<K: Copy + Ord> ManyFilters<K> {
     fn insert(&mut self, filter: &SmolStr, own: Subscriber<K>, granted: Grant) -> bool {
         if has_wildcard(filter) {
-            self.wild.insert(filter, own, granted)
+            self.wild.insert(filter, own, granted, &mut self.level_bytes)
         } else {
             self.exact.entry(filter.clone()).or_default().insert(own, granted)
         }
@@ -123,7 +141,7 @@ impl<K: Copy + Ord> ManyFilters<K> {
 
     fn remove(&mut self, filter: &SmolStr, own: Subscriber<K>) -> bool {
         if has_wildcard(filter) {
-            return self.wild.remove(filter, own);
+            return self.wild.remove(filter, own, &mut self.level_bytes);
         }
         let Some(set) = self.exact.get_mut(filter) else {
             return false;

@@ -60,6 +60,8 @@ pub struct SubscriptionIndex<K> {
     by_filter: ByFilterIndex<K>,
     registry_aliases: FilterIndex<K>,
     device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
+    /// The memory of the levels in `devices` and `device_aliases`.
+    device_level_bytes: usize,
     subscriptions: usize,
 }
 
@@ -78,6 +80,7 @@ impl<K> Default for SubscriptionIndex<K> {
             by_filter: ByFilterIndex::default(),
             registry_aliases: FilterIndex::default(),
             device_aliases: BTreeMap::new(),
+            device_level_bytes: 0,
             subscriptions: 0,
         }
     }
@@ -97,7 +100,11 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         for pattern in &interest.patterns {
             let suffix = &pattern.suffix;
             is_new |= match &pattern.scope {
-                Scope::Device(id) => self.devices.entry(id.clone()).or_default().insert(suffix, own, granted),
+                Scope::Device(id) => self
+                    .devices
+                    .entry(id.clone())
+                    .or_default()
+                    .counted_in(&mut self.device_level_bytes, |it| it.insert(suffix, own, granted)),
                 Scope::EveryDevice => self.every_device.insert(suffix, own, granted),
                 Scope::Registry(_) => self.registry.insert(suffix, own, granted),
                 Scope::Monitoring(id) => self.monitoring.entry(id.clone()).or_default().insert(own, granted),
@@ -110,9 +117,11 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             let own = Subscriber { key: subscriber, form: Form::PLAIN };
             is_new |= match reader {
                 AliasReader::Registry => self.registry_aliases.insert(&interest.filter, own, granted),
-                AliasReader::Device(id) => {
-                    self.device_aliases.entry(id.clone()).or_default().insert(&interest.filter, own, granted)
-                }
+                AliasReader::Device(id) => self
+                    .device_aliases
+                    .entry(id.clone())
+                    .or_default()
+                    .counted_in(&mut self.device_level_bytes, |it| it.insert(&interest.filter, own, granted)),
             };
         }
         self.subscriptions += usize::from(is_new);
@@ -132,7 +141,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             let suffix = &pattern.suffix;
             was_there |= match &pattern.scope {
                 Scope::Device(id) => remove_below(&mut self.devices, id, |filters| {
-                    (filters.remove(suffix, own), filters.is_empty())
+                    filters.counted_in(&mut self.device_level_bytes, |it| {
+                        (it.remove(suffix, own), it.is_empty())
+                    })
                 }),
                 Scope::EveryDevice => self.every_device.remove(suffix, own),
                 Scope::Registry(_) => self.registry.remove(suffix, own),
@@ -149,7 +160,9 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             was_there |= match reader {
                 AliasReader::Registry => self.registry_aliases.remove(&interest.filter, own),
                 AliasReader::Device(id) => remove_below(&mut self.device_aliases, id, |filters| {
-                    (filters.remove(&interest.filter, own), filters.is_empty())
+                    filters.counted_in(&mut self.device_level_bytes, |it| {
+                        (it.remove(&interest.filter, own), it.is_empty())
+                    })
                 }),
             };
         }
@@ -305,6 +318,16 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         self.subscriptions + self.restricted.subscriptions + self.by_filter.entries.subscriptions
     }
 
+    /// The memory that the levels of wildcard filters take. Filters with a common beginning share those levels.
+    pub fn level_bytes(&self) -> usize {
+        let filters =
+            [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
+        filters.map(FilterIndex::level_bytes).iter().sum::<usize>()
+            + self.device_level_bytes
+            + self.restricted.level_bytes()
+            + self.by_filter.entries.level_bytes()
+    }
+
     /// Whether the rules give any subscriber built-in topics.
     pub fn has_built_in_entries(&self) -> bool {
         self.restricted.has_built_in_entries() || self.by_filter.entries.has_built_in_entries()
@@ -321,6 +344,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         let filters =
             [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
         self.devices.is_empty()
+            && self.level_bytes() == 0
             && self.selected.is_empty()
             && self.restricted.holds_nothing()
             && self.by_filter.holds_nothing()

@@ -36,6 +36,8 @@ pub(super) struct RestrictedIndex<K> {
     built_in: Patterns<K>,
     /// By label key, then by value.
     conditional: BTreeMap<SmolStr, BTreeMap<SmolStr, Patterns<K>>>,
+    /// The memory of the levels in `conditional`.
+    conditional_level_bytes: usize,
     /// The ID of each list of exceptions, and the number of entries that use the list.
     exception_ids: BTreeMap<Arc<[SmolStr]>, (ExceptionsId, usize)>,
     exceptions: BTreeMap<ExceptionsId, Arc<[SmolStr]>>,
@@ -51,6 +53,7 @@ impl<K> Default for RestrictedIndex<K> {
             custom: FilterIndex::default(),
             built_in: FilterIndex::default(),
             conditional: BTreeMap::new(),
+            conditional_level_bytes: 0,
             exception_ids: BTreeMap::new(),
             exceptions: BTreeMap::new(),
             selected: BTreeMap::new(),
@@ -68,6 +71,11 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
 
     pub(super) fn has_built_in_entries(&self) -> bool {
         !self.built_in.is_empty() || !self.conditional.is_empty()
+    }
+
+    /// The memory that the levels of wildcard patterns take.
+    pub(super) fn level_bytes(&self) -> usize {
+        self.custom.level_bytes() + self.built_in.level_bytes() + self.conditional_level_bytes
     }
 
     /// Replaces a subscriber's sorted entries. Returns whether any entry changed.
@@ -99,14 +107,19 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
 
     fn insert(&mut self, subscriber: K, entry: &RuleEntry, granted: Grant) {
         let id = entry.exceptions.as_ref().map_or(NO_EXCEPTIONS, |list| self.acquire(list));
-        let patterns = match &entry.condition {
+        let own = Subscriber { key: (id, subscriber), form: Form::PLAIN };
+        let insert = |patterns: &mut Patterns<K>| patterns.insert(&entry.pattern, own, granted);
+        match &entry.condition {
             Some(it) => {
-                self.conditional.entry(it.key.clone()).or_default().entry(it.value.clone()).or_default()
+                let values = self.conditional.entry(it.key.clone()).or_default();
+                values
+                    .entry(it.value.clone())
+                    .or_default()
+                    .counted_in(&mut self.conditional_level_bytes, insert)
             }
-            None if is_built_in(&entry.pattern) => &mut self.built_in,
-            None => &mut self.custom,
+            None if is_built_in(&entry.pattern) => insert(&mut self.built_in),
+            None => insert(&mut self.custom),
         };
-        patterns.insert(&entry.pattern, Subscriber { key: (id, subscriber), form: Form::PLAIN }, granted);
         self.monitoring += usize::from(entry.pattern.starts_with(MONITORING));
     }
 
@@ -121,7 +134,7 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
         };
         let values = self.conditional.get_mut(&condition.key).expect("selected entries are indexed");
         let patterns = values.get_mut(&condition.value).expect("selected entries are indexed");
-        patterns.remove(&entry.pattern, own);
+        patterns.counted_in(&mut self.conditional_level_bytes, |it| it.remove(&entry.pattern, own));
         if patterns.is_empty() {
             values.remove(&condition.value);
         }

@@ -9,6 +9,9 @@ use smol_str::SmolStr;
 use super::subscribers::{Subscriber, SubscriberSet};
 use crate::domain::subscription::Grant;
 
+/// The memory of one node, with a short level.
+const NODE_BYTES: usize = 100;
+
 /// A node: the filters that begin with the levels on the path to it.
 #[derive(Debug)]
 pub(super) struct Trie<K> {
@@ -41,8 +44,15 @@ impl<K> Default for Trie<K> {
 }
 
 impl<K: Copy + Ord> Trie<K> {
-    /// Adds a subscriber to `filter`, or replaces its grant. Returns whether the subscriber is new.
-    pub(super) fn insert(&mut self, filter: &str, own: Subscriber<K>, granted: Grant) -> bool {
+    /// Adds a subscriber to `filter`, or replaces its grant. Returns whether the subscriber is new. Adds the memory of
+    /// new nodes to `bytes`.
+    pub(super) fn insert(
+        &mut self,
+        filter: &str,
+        own: Subscriber<K>,
+        granted: Grant,
+        bytes: &mut usize,
+    ) -> bool {
         let mut node = self;
         for level in filter.split('/') {
             node = match level {
@@ -50,17 +60,22 @@ impl<K: Copy + Ord> Trie<K> {
                 "+" => node.plus.get_or_insert_default(),
                 literal => node.children.get_or_insert(literal),
             };
+            // Only a new node is empty, because removals prune.
+            if node.is_empty() {
+                *bytes += node_bytes(level);
+            }
         }
         node.here.insert(own, granted)
     }
 
-    /// Removes a subscriber from `filter`, and prunes empty nodes. Returns whether the subscriber was present.
-    pub(super) fn remove(&mut self, filter: &str, own: Subscriber<K>) -> bool {
-        self.remove_below(Some(filter), own)
+    /// Removes a subscriber from `filter`, and prunes empty nodes. Returns whether the subscriber was present. Subtracts
+    /// the memory of the pruned nodes from `bytes`.
+    pub(super) fn remove(&mut self, filter: &str, own: Subscriber<K>, bytes: &mut usize) -> bool {
+        self.remove_below(Some(filter), own, bytes)
     }
 
     /// Removes along the remaining levels of the filter; `rest` is `None` if it ends at this node.
-    fn remove_below(&mut self, rest: Option<&str>, own: Subscriber<K>) -> bool {
+    fn remove_below(&mut self, rest: Option<&str>, own: Subscriber<K>, bytes: &mut usize) -> bool {
         let Some(rest) = rest else {
             return self.here.remove(own);
         };
@@ -71,9 +86,10 @@ impl<K: Copy + Ord> Trie<K> {
                 let Some(plus) = &mut self.plus else {
                     return false;
                 };
-                let found = plus.remove_below(rest, own);
+                let found = plus.remove_below(rest, own, bytes);
                 if plus.is_empty() {
                     self.plus = None;
+                    *bytes -= node_bytes(level);
                 }
                 found
             }
@@ -81,9 +97,10 @@ impl<K: Copy + Ord> Trie<K> {
                 let Some(child) = self.children.get_mut(literal) else {
                     return false;
                 };
-                let found = child.remove_below(rest, own);
+                let found = child.remove_below(rest, own, bytes);
                 if child.is_empty() {
                     self.children.remove(literal);
+                    *bytes -= node_bytes(level);
                 }
                 found
             }
@@ -174,6 +191,10 @@ impl<K> Children<K> {
     }
 }
 
+fn node_bytes(level: &str) -> usize {
+    NODE_BYTES + level.len()
+}
+
 /// The first level of a topic or filter, and the rest if there are more levels.
 fn next_level(text: &str) -> (&str, Option<&str>) {
     match text.split_once('/') {
@@ -202,9 +223,9 @@ mod tests {
     #[test]
     fn finds_every_filter_that_selects_a_name_and_leaves_no_node_behind() {
         let filters = ["#", "+", "a/#", "a/+", "a/+/c", "+/+", "/+", "+/#", "a/b/#", "+/b/+", "x/#", "y/+"];
-        let mut trie = Trie::default();
+        let (mut trie, mut bytes) = (Trie::default(), 0);
         for (key, filter) in filters.iter().enumerate() {
-            assert!(trie.insert(filter, subscriber(key as u32), QoS::AtMostOnce.into()));
+            assert!(trie.insert(filter, subscriber(key as u32), QoS::AtMostOnce.into(), &mut bytes));
         }
         for name in ["a", "a/", "a/b", "a/b/c", "/x", "/", "x", "y/z", "q/b/r", "a/b/c/d"] {
             let expected: Vec<u32> = (0u32..)
@@ -215,19 +236,20 @@ mod tests {
             assert_eq!(found(&trie, name), expected, "{name}");
         }
         for (key, filter) in filters.iter().enumerate() {
-            assert!(!trie.remove(filter, subscriber(99)));
-            assert!(trie.remove(filter, subscriber(key as u32)), "{filter}");
+            assert!(!trie.remove(filter, subscriber(99), &mut bytes));
+            assert!(trie.remove(filter, subscriber(key as u32), &mut bytes), "{filter}");
         }
-        assert!(trie.is_empty());
+        assert!(trie.is_empty() && bytes == 0);
     }
 
     #[test]
     fn the_deepest_filter_can_be_inserted_and_removed() {
         let filter = ["+/a"; 100].join("/");
-        let mut trie = Trie::default();
-        assert!(trie.insert(&filter, subscriber(1), QoS::AtMostOnce.into()));
+        let (mut trie, mut bytes) = (Trie::default(), 0);
+        assert!(trie.insert(&filter, subscriber(1), QoS::AtMostOnce.into(), &mut bytes));
+        assert_eq!(bytes, 200 * (NODE_BYTES + 1));
         assert_eq!(found(&trie, &["a/a"; 100].join("/")), [1]);
-        assert!(trie.remove(&filter, subscriber(1)));
-        assert!(trie.is_empty());
+        assert!(trie.remove(&filter, subscriber(1), &mut bytes));
+        assert!(trie.is_empty() && bytes == 0);
     }
 }

@@ -68,7 +68,8 @@ struct Consumer<A> {
 pub struct Assigner<A> {
     /// Messages that consumers hold or have acknowledged.
     assigned: RangeSet<QueuePosition>,
-    consumers: BTreeMap<u64, Consumer<A>>,
+    /// Boxed, because most queues have one consumer, and a tree allocates room for eleven.
+    consumers: BTreeMap<u64, Box<Consumer<A>>>,
     /// Consumers that wait for a response, oldest request first.
     waiting: VecDeque<u64>,
 }
@@ -106,7 +107,7 @@ impl<A: Copy> Assigner<A> {
             requester: None,
             assigned: None,
         };
-        let consumer = self.consumers.entry(id).or_insert_with(new);
+        let consumer = self.consumers.entry(id).or_insert_with(|| Box::new(new()));
         if take.sequence < consumer.take.sequence {
             return;
         }
@@ -137,7 +138,7 @@ impl<A: Copy> Assigner<A> {
     pub fn next(&self, queue: &QueueState, has_room: impl Fn(A) -> bool) -> Option<Assignment<A>> {
         let free = self.first_free(queue, &RangeSet::new());
         self.waiting.iter().find_map(|id| {
-            let Consumer { take, requester, assigned, declined, .. } = self.consumers.get(id)?;
+            let Consumer { take, requester, assigned, declined, .. } = &**self.consumers.get(id)?;
             let free = match assigned {
                 // The request is a retry. Either response may be the one that arrives, so both must be equal.
                 Some(assigned) => assigned.start.max(queue.head)..assigned.end.max(queue.head),
@@ -182,7 +183,7 @@ impl<A: Copy> Assigner<A> {
             let member = SessionId { node: 0, ..*connection };
             let serves =
                 |it: &&Consumer<A>| it.node == connection.node && it.take.declined.members.contains(&member);
-            self.consumers.values().find(serves).map(|consumer| &consumer.declined)
+            self.consumers.values().map(Box::as_ref).find(serves).map(|consumer| &consumer.declined)
         };
         let sets: Option<Vec<_>> = connections.iter().flatten().map(declined_by).collect();
         let mut sets = sets.into_iter().flatten();

@@ -1,0 +1,68 @@
+"""What a node counts as its memory, and work that would multiply that memory."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+from capped import CappedNode
+from clients import PASSWORD
+from nodes import Node
+from raw_client import RawClient
+from rest import Api
+from stage import same, until
+
+MIB = 1 << 20
+
+
+def with_broker(node):
+    broker = {"id": "home", "name": "home", "passwords": {"main": node.stage.secret(PASSWORD)}}
+    node.run("apply", "-f", node.stage.file("fleet.json", json.dumps({"brokers": [broker]})))
+    return node
+
+
+def part(node, name):
+    (memory,) = Api(node).get("usage")["nodes"]
+    same(sum(it["bytes"] for it in memory["parts"]), memory["usedBytes"])
+    return next(it["bytes"] for it in memory["parts"] if it["name"] == name)
+
+
+def sockets_count_unless_the_limit_is_configured(stage):
+    """Idle connections got a node killed, because it did not count the kernel's memory for their sockets."""
+    detected = with_broker(Node(stage).up())
+    configured = with_broker(Node(stage, "n2", settings={"ROOKERY_NODE__MEMORY_BYTES_MAX": "1 GiB"}).up())
+    for node in (detected, configured):
+        clients = [RawClient.connected(node, "home") for _ in range(50)]
+        until(lambda it=node: part(it, "connections") > 50 * 2000, "the breakdown has the connections")
+        if node is detected:
+            until(lambda: detected.metric("memory_socket_bytes") >= 50 * 4096, "the sockets are counted")
+        for client in clients:
+            client.leave()
+    same(configured.metric("memory_socket_bytes"), 0)
+
+
+def deep_filters_and_shared_subscriptions_are_in_the_breakdown(stage):
+    """Both took tens of times their estimates, and appeared as `other`."""
+    node = with_broker(Node(stage).up())
+    client = RawClient.connected(node, "home", "worker", is_kept=True)
+    assert all(client.try_subscribe(*(f"{number}/{'a/' * 190}+" for number in range(60))))
+    until(lambda: part(node, "sessions") > MIB, "the levels are counted")
+    before = part(node, "sessions")
+    assert all(client.try_subscribe(*(f"$share/workers/machine/{number}" for number in range(50))))
+    until(lambda: part(node, "sessions") > before + MIB, "the shared subscriptions are counted")
+    RawClient.connected(node, "home", "worker").leave()
+    until(lambda: part(node, "sessions") < MIB / 10, "both are freed")
+
+
+def simultaneous_listings_stay_within_the_limit(stage):
+    """Every listing was built at once, at about 4 MiB each."""
+    node = with_broker(CappedNode(stage, 128 * MIB, {}).up())
+    messages = [(f"settings/{number}", "on") for number in range(20)]
+    assert all(RawClient.connected(node, "home").publish_all(messages, size=100_000, retain=True))
+
+    def count(_):
+        return len(Api(node).get("messages", spaceId="home", pageSize=1000)["messages"])
+
+    with ThreadPoolExecutor(24) as pool:
+        counts = pool.map(count, range(24))
+        node.run("status")
+        same(set(counts), {20})
+    print(node.check_memory())
