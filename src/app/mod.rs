@@ -424,6 +424,9 @@ fn watch(
         .boxed(),
     );
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
+    let pacing =
+        Arc::clone(&environment.spaces.spool_pacing).watch_partitions(store.catalog(), store.queues());
+    service.spawn(task::essential("spool pacing", pacing).boxed());
     let trimming = monitor::history_trimming::run(Arc::clone(store), Arc::clone(&conditions.sharing));
     service.spawn(task::optional("history trimming", trimming).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());

@@ -35,6 +35,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::PUBLISHES_DROPPED,
     &WarningKind::MESSAGES_NOT_STORED,
     &WarningKind::DELIVERIES_DROPPED,
+    &WarningKind::SPOOL_LAGGING,
 ];
 
 impl WarningKind {
@@ -314,6 +315,21 @@ impl WarningKind {
         russian: [
             "Сообщения QoS 0 не доставлены медленным подписчикам",
             "Ускорьте подписчика, увеличьте limits.outbox_bytes_max или используйте QoS 1 с постоянной сессией.",
+        ],
+    };
+
+    /// Stored messages wait for the partitions to queue them. This is a notice.
+    pub const SPOOL_LAGGING: Self = Self {
+        code: "spool_lagging",
+        english: [
+            "Stored messages are queued late",
+            "Look for a stopped partition with `rookery partition list`. Otherwise, make the largest user store fewer \
+             messages, or delete its unused sessions.",
+        ],
+        russian: [
+            "Сохранённые сообщения поздно попадают в очереди",
+            "Проверьте, не остановлена ли партиция: `rookery partition list`. Иначе сократите поток сохраняемых \
+             сообщений крупнейшего потребителя или удалите его ненужные сессии.",
         ],
     };
 

@@ -7,6 +7,7 @@
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 //! [`certificates`] finds the registries whose devices are about to be locked out.
 //! [`dropped`] gives notices, which have the form of a warning, but may be intended, and so are listed separately.
+//! [`spool`] gives the notice about a lagging spool.
 
 pub mod certificates;
 pub mod clients;
@@ -15,4 +16,5 @@ pub mod kind;
 pub mod rollouts;
 pub mod set;
 pub mod silence;
+pub mod spool;
 pub mod usage;

@@ -8,7 +8,7 @@ use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
-use crate::api::warnings::{clients, dropped};
+use crate::api::warnings::{clients, dropped, spool};
 use crate::diagnosis::language::Language;
 
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
@@ -29,6 +29,9 @@ pub fn collect(
     dropped::add_publishes(&mut notices, &catalog, &environment.event_log.dropped_publishes);
     dropped::add_deliveries(&mut notices, &catalog, &environment.event_log.dropped_deliveries);
     dropped::add_unstored(&mut notices, &catalog, &environment.spaces);
+    if catalog.epochs().next().map(|(node, _)| node) == environment.own_node.get() {
+        spool::add_lag(&mut notices, &catalog, &environment.spaces.spool_pacing);
+    }
     name_conflicts(store, &mut warnings, &mut notices);
     if *store.limits_tried().borrow() {
         for (key, own, cluster) in store.configured_limits().differences(catalog.limits()) {

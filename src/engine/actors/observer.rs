@@ -158,6 +158,7 @@ impl ApplyObserver for Observer {
             Event::Lifecycle { event, misses_queues } => self.lifecycle(catalog, event, *misses_queues),
             Event::PlacementChanged => self.queues.placement_changed(),
             Event::Spooled => self.queues.spool_grew(),
+            Event::SpoolTaken => self.spaces.spool_pacing.note_progress(catalog),
             Event::SessionSettingsChanged { space } => {
                 // Routes cache the mailbox setting, so invalidate them.
                 self.spaces.space(space).names_changed();
@@ -170,8 +171,7 @@ impl ApplyObserver for Observer {
             | Event::CommandDone { .. }
             | Event::PresenceChanged { .. }
             | Event::RolloutChanged
-            | Event::DeviceLeft { .. }
-            | Event::SpoolTaken => {}
+            | Event::DeviceLeft { .. } => {}
         }
     }
 
@@ -218,7 +218,17 @@ impl Observer {
     ) {
         let Some(space) = self.spaces.find(space) else { return };
         let is_queued = is_stored || message.qos != QoS::AtMostOnce;
-        let Some(route) = &lookup::matching_here(&space, topic, is_queued, catalog) else { return };
+        let (route, queues) = lookup::matching_here(&space, topic, is_queued, catalog);
+        // All outputs together get one append, so matching their topics would not be worth the lock's time.
+        if is_stored && (queues > 0 || catalog.outputs_of(&space.id).next().is_some()) {
+            self.spaces.spool_pacing.note_spooled(
+                &space.id,
+                catalog.stamp(),
+                queues.max(1),
+                message.payload.bytes().len(),
+            );
+        }
+        let Some(route) = &route else { return };
         let turn = catalog.applied_index() as usize
             + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
         fan_out::deliver_own_copy(&self.shards, route, message, turn);

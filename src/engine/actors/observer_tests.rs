@@ -69,7 +69,7 @@ fn no_cost_grows_with_the_other_subscriptions_of_a_session() {
         let space = observer.spaces.space(&sleeping_fleet::space());
         visits::during(|| {
             change(&mut fleet.catalog, vec![BROADCAST.into(), "$me/device/commands".into()], Vec::new());
-            let route = lookup::matching_here(&space, &broadcast_topic(), false, &fleet.catalog).unwrap();
+            let route = lookup::matching_here(&space, &broadcast_topic(), false, &fleet.catalog).0.unwrap();
             assert!(route.names[0].options.retain_as_published);
             assert_eq!(fleet.catalog.subscribed_by(session, BROADCAST, fleet.catalog.stamp()).len(), 1);
             fleet.send_command(0);

@@ -3,6 +3,8 @@
 //! All tenants share the node's proposal queue, which rejects commands when it is full or they have waited too long.
 //! So each topic space has a *window*: the bytes that its clients may have waiting for the log. A publisher that finds
 //! the window full pauses, unless it has little in flight itself. Paused publishers resume in order of arrival.
+//!
+//! A message for queues must also pass the [`super::spool_pacing`], which pauses its publisher in the same way.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 
+use crate::actors::spool_pacing::{PublisherDebt, SpoolCharge, SpoolRequest};
 use crate::domain::principal::SpaceId;
 
 /// The window of one space: twice what the proposer keeps in flight, so that the log never runs dry.
@@ -59,6 +62,7 @@ pub struct PacedPublisher {
     /// Receives the reservation for the message at which the connection has paused.
     turn: Option<oneshot::Receiver<StoreReservation>>,
     has_paused: bool,
+    debt: Arc<PublisherDebt>,
 }
 
 impl PacedPublisher {
@@ -82,6 +86,8 @@ pub struct StoreRequest<'a> {
     /// False for the last packets of a client that has left.
     pub may_wait: bool,
     pub is_memory_low: bool,
+    /// Set if the message goes to queues.
+    pub spool: Option<SpoolRequest<'a>>,
 }
 
 /// The room of one message in its space's window. Drop this when the message is stored or has failed.
@@ -90,12 +96,29 @@ pub struct StoreReservation {
     space: SpaceId,
     bytes: usize,
     publisher_bytes: Arc<AtomicUsize>,
+    spool: Option<SpoolCharge>,
 }
 
 impl StorePacing {
     /// Reserves room for a message. On `None`, the publisher must pause until the callback that `resumer` returns is
     /// called, on any thread. The publisher then calls this again, or [`PacedPublisher::return_turn`].
     pub fn reserve(
+        self: &Arc<Self>,
+        publisher: &mut PacedPublisher,
+        request: StoreRequest<'_>,
+        resumer: impl FnOnce() -> Box<dyn FnOnce() + Send>,
+    ) -> Option<StoreReservation> {
+        let resumer = match request.spool.filter(|_| request.may_wait && publisher.turn.is_none()) {
+            Some(spool) => spool.admit(request.space, &publisher.debt, resumer),
+            None => Some(resumer),
+        };
+        publisher.has_paused |= resumer.is_none();
+        let mut reservation = self.reserve_in_window(publisher, request, resumer?)?;
+        reservation.spool = request.spool.map(|spool| spool.charge(request.space, &publisher.debt));
+        Some(reservation)
+    }
+
+    fn reserve_in_window(
         self: &Arc<Self>,
         publisher: &mut PacedPublisher,
         request: StoreRequest<'_>,
@@ -135,7 +158,13 @@ impl StorePacing {
         publisher_bytes: Arc<AtomicUsize>,
     ) -> StoreReservation {
         publisher_bytes.fetch_add(bytes, Ordering::Relaxed);
-        StoreReservation { pacing: Arc::clone(self), space: space.clone(), bytes, publisher_bytes }
+        StoreReservation {
+            pacing: Arc::clone(self),
+            space: space.clone(),
+            bytes,
+            publisher_bytes,
+            spool: None,
+        }
     }
 }
 
@@ -198,7 +227,7 @@ mod tests {
     impl Fixture {
         fn publish(&mut self, space: &str, publisher: usize, bytes: usize) -> bool {
             let (space, resumed) = (&SpaceId::Broker(BrokerId::new(space)), Arc::clone(&self.resumed));
-            let request = StoreRequest { space, bytes, may_wait: true, is_memory_low: false };
+            let request = StoreRequest { space, bytes, may_wait: true, is_memory_low: false, spool: None };
             let state = self.publishers.entry(publisher).or_default();
             let reserved =
                 self.pacing.reserve(state, request, || Box::new(move || resumed.lock().push(publisher)));

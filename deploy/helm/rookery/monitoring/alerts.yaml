@@ -262,7 +262,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize1024 }}B of stored messages and wills have not reached all partitions"
-          action: "At 64 MiB stored messages are refused. rookery partition list shows which partition has stopped."
+          action: "At 64 MiB stored messages are refused. rookery status names the largest user, and any stopped partition."
       - alert: RookeryConnectionsAtLimit
         expr: increase(rookery_connections_over_limit_total[5m]) > 0
         labels: {severity: critical}

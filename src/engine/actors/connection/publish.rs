@@ -23,6 +23,7 @@ use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::waiters::ConnectionWork;
 use crate::actors::shard::{Control, ShardState, flusher};
 use crate::actors::space_actor::activity::Activity;
+use crate::actors::spool_pacing::SpoolRequest;
 use crate::actors::store_pacing::{StoreRequest, StoreReservation};
 use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::queue::once::PublishTag;
@@ -280,6 +281,11 @@ impl LiveSession {
         }
         let request = StoreRequest {
             space: &self.space.id,
+            spool: route.queued.as_ref().map(|queued| SpoolRequest {
+                pacing: &environment.spaces.spool_pacing,
+                queues: queued.queue_count,
+                payload_bytes: packet.payload.len(),
+            }),
             bytes: packet.topic.len() + packet.properties.len() + packet.payload.len(),
             may_wait: !self.logged.is_forgotten(),
             is_memory_low: environment.catalog.memory().is_low(),

@@ -63,6 +63,8 @@ pub struct QueuedRoute {
     pub topic: Bytes,
     /// The queues, in the order of their partitions.
     pub copies: Vec<QueueCopy>,
+    /// The number of subscribers with queues, whether or not `copies` lists them; 1 if only outputs match.
+    pub queue_count: usize,
     /// Which queues `copies` has.
     pub listed: ListedQueues,
     /// The catalog position at which `copies` was computed.

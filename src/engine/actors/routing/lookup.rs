@@ -192,25 +192,31 @@ fn finish(space: &Space, published_as: &str, begun: ControlFlow<Route, Box<Defer
 /// The route to the connections that get a message which each node delivers itself. If the message `is_queued`,
 /// subscriptions with a queue get it from there instead. `None` if no subscriber can be on this node. The caller holds
 /// the catalog's lock.
+///
+/// Also returns the number of subscribers that are omitted because they get the message through a queue.
 pub fn matching_here(
     space: &Space,
     topic: &CanonicalTopic,
     is_queued: bool,
     catalog: &Catalog,
-) -> Option<Route> {
+) -> (Option<Route>, usize) {
     let (epochs, mut found) = (space.epochs(), space.matches(topic, catalog));
+    let mut queue_count = 0;
     if is_queued {
         for group in &mut found.groups {
+            let all = group.targets.len();
             group.targets.retain(|(session, granted)| !copies::is_queued(*session, *granted));
+            queue_count += all - group.targets.len();
         }
     }
     let mut nodes = found.groups.iter().flat_map(|group| &group.targets).map(|(session, _)| session.node);
     // Persistent sessions and shared subscriptions have node 0, wherever they are connected.
     let may_be_here = nodes.any(|node| node == 0 || Some(node) == space.own_node());
-    may_be_here.then(|| {
+    let route = may_be_here.then(|| {
         let online = without_offline(&found, catalog);
         to_online((space, epochs), topic, topic.as_str(), (&online, |_, _| true), u64::MAX, catalog)
-    })
+    });
+    (route, queue_count)
 }
 
 /// The route to the connected applications that subscribe to a monitoring topic.
@@ -292,9 +298,8 @@ fn with_queues(
             granted.has_extra_options().then(|| asked(catalog.session(session), name))
         }),
     };
-    let mut subscribers = found.groups.iter().flat_map(|group| &group.targets);
-    let omits_queues =
-        listed != ListedQueues::All && subscribers.any(|(session, granted)| is_queued(*session, *granted));
+    let queue_count = copies::queued_count(found);
+    let omits_queues = listed != ListedQueues::All && queue_count > 0;
     copies::add_outputs(&mut copies, catalog.outputs_matching(&space.0.id, topic));
     let queued = (omits_queues || !copies.is_empty()).then(|| {
         let mut direct = connected(|session, granted| !is_queued(session, granted));
@@ -304,6 +309,7 @@ fn with_queues(
         Box::new(QueuedRoute {
             topic,
             copies,
+            queue_count: queue_count.max(1),
             listed,
             stamp: catalog.stamp(),
             partitions: catalog.partition_count(),

@@ -63,7 +63,8 @@ fn a_broadcast_looks_up_no_offline_session() {
 
             let (of_publisher, route) = visits::during(|| route(catalog));
             assert_eq!((slots(&route), route.last_attached), (awake.to_vec(), catalog.applied_index()));
-            let (of_observer, stored) = visits::during(|| matching_here(&space, &route.topic, true, catalog));
+            let (of_observer, stored) =
+                visits::during(|| matching_here(&space, &route.topic, true, catalog).0);
             if qos == QoS::AtMostOnce {
                 assert!(route.queued.is_none() && slots(&stored.unwrap()) == awake);
             } else {

@@ -45,6 +45,12 @@ pub fn is_queued(session: SessionId, granted: Grant) -> bool {
     QueueAddress::of(session).is_some() && granted.qos() != QoS::AtMostOnce
 }
 
+/// The number of subscribers that get a message with QoS 1 or 2 through a queue.
+pub fn queued_count(found: &Matches<SessionId>) -> usize {
+    let subscribers = found.groups.iter().flat_map(|group| &group.targets);
+    subscribers.filter(|(session, granted)| is_queued(*session, *granted)).count()
+}
+
 /// Subscription identifiers in MQTT 5 encoding.
 pub fn encode_identifiers<'a>(options: impl Iterator<Item = &'a SubscriptionOptions>) -> Bytes {
     let mut encoded = Vec::new();

@@ -6,6 +6,7 @@
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
 //! a shared subscription assigns messages to each [`shared_subscription_feed`] that requests them. In the queue of an
 //! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
+//! [`spool_work`] estimates what a stored message costs the partitions.
 
 pub mod assigner;
 pub mod command;
@@ -21,6 +22,7 @@ pub mod once;
 pub mod partition;
 mod removal;
 pub mod shared_subscription_feed;
+pub mod spool_work;
 pub mod state;
 
 use std::fmt;

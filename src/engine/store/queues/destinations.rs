@@ -41,6 +41,8 @@ pub(super) struct Destinations {
     home: u16,
     subscribers: Matches<SessionId>,
     outputs: Vec<QueueId>,
+    /// The number of subscribers with queues, in all partitions.
+    pub(super) queue_count: usize,
 }
 
 /// A message whose destinations are wanted.
@@ -90,15 +92,14 @@ impl Destinations {
             }
             _ => CanonicalTopic::custom(topic),
         };
+        let subscribers =
+            if is_queued { index.subscribers(space, &canonical, catalog) } else { Matches::new() };
         Some(Self {
             stamp,
             topic: topic.into(),
             home: home_of_message(publisher, topic.as_bytes(), catalog.partition_count()),
-            subscribers: if is_queued {
-                index.subscribers(space, &canonical, catalog)
-            } else {
-                Matches::new()
-            },
+            queue_count: copies::queued_count(&subscribers),
+            subscribers,
             outputs: catalog.outputs_matching(space, &canonical),
         })
     }

@@ -332,7 +332,7 @@ impl Queues {
     }
 
     /// A bitmask of the partitions that have no reachable leader.
-    pub(super) fn leaderless(&self) -> u64 {
+    pub(crate) fn leaderless(&self) -> u64 {
         self.partitions.leaderless()
     }
 

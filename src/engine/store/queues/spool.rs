@@ -19,6 +19,7 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::command::{Backfill, QueueCommand, appended_bytes};
 use crate::domain::queue::copies::{self, QueueCopy};
 use crate::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
+use crate::domain::queue::spool_work::{SPOOL_WINDOW_MIN, spool_work};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
@@ -27,6 +28,8 @@ use crate::mqtt::qos::QoS;
 
 /// The budget cost of looking up one subscriber in the catalog.
 const LOOKUP_BYTES: usize = 256;
+/// Progress is reported at once after this fraction of a space's window, because publishers may be waiting for room.
+const REPORTED_WINDOW_FRACTION: u64 = 4;
 
 /// The destinations of the items read in this turn, cached for all leaders on the node.
 pub(super) type SpooledDestinations = BTreeMap<Stamp, Option<Arc<Destinations>>>;
@@ -40,6 +43,8 @@ pub(super) struct SpoolReader {
     proposed: Stamp,
     /// The last item that a client may wait for.
     pub(super) awaited: Stamp,
+    /// The work of the items that were read since the last one that was awaited for its work.
+    unreported_work: u64,
     ids: MessageIdGenerator,
     /// The search for the queues of the item after `seen`, if the previous turn could not finish it.
     search: Option<QueueSearch>,
@@ -105,6 +110,12 @@ impl SpoolReader {
         let affordable = BUDGET_BYTES.get().saturating_sub(turn.spent_bytes) / LOOKUP_BYTES;
         turn.spent_bytes += search.advance(catalog, affordable.max(1)) * LOOKUP_BYTES;
         if search.is_done() {
+            if let SpoolItem::Message { payload, .. } = item {
+                self.unreported_work += spool_work(search.destinations.queue_count.max(1), payload.len());
+            }
+            if self.unreported_work >= SPOOL_WINDOW_MIN.get() / REPORTED_WINDOW_FRACTION {
+                (self.awaited, self.unreported_work) = (stamp, 0);
+            }
             return Some(search.into_copies());
         }
         self.search = Some(search);
