@@ -26,6 +26,7 @@ use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
 use super::access::method::{Method, Needed, path_of};
+use super::rest::ConversionFlag;
 use super::{device_csv, rest, validate};
 
 /// A page exists as a message, its encoding, a dynamic message and JSON.
@@ -34,7 +35,7 @@ const LISTING_BYTES: usize = 8 << 20;
 const COPIES_PER_REQUEST: usize = 4;
 /// Requests up to this size never wait.
 const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// A call that takes longer is waiting for its client, a scan or another node, so its hold ends. What the call has
+/// A handler that takes longer is waiting for its client, a scan or another node, so its hold ends. What the call has
 /// allocated shows in the measurements by then.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 /// A call fails after waiting this long, which leaves time to respond before the server's timeout.
@@ -110,9 +111,11 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let Some(demand) = self.layer.demand(&request) else { return self.inner.call(request).boxed() };
         let (queue, (sender, mut admitted)) = (Arc::clone(&self.layer.queue), oneshot::channel());
+        let conversion = ConversionFlag::default();
+        request.extensions_mut().insert(conversion.clone());
         let gated =
             |inner| Body::new(GatedBody { inner, demand, queue, sender: Some(sender), waiting: None });
         let answering = self.inner.call(request.map(gated));
@@ -126,7 +129,7 @@ where
             if let Ok(response) = timeout(HOLD_MAX, &mut answering).await {
                 return response;
             }
-            drop(work);
+            let _kept = conversion.has_begun().then_some(work);
             answering.await
         })
     }

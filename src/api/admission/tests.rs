@@ -12,6 +12,8 @@ use crate::api::body::collect;
 
 const LIST: &str = "/yandex.cloud.iot.devices.v1.DeviceService/List";
 const PUBLISH: &str = "/rookery.messages.v1.MessageService/Publish";
+/// With this header, the handler spends its time on the conversion to JSON.
+const CONVERTS: &str = "converts";
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 fn grpc(path: &str, bytes: u32) -> Request<Body> {
@@ -30,6 +32,9 @@ async fn outcomes(
     let (budget, held_bytes_max) = (Arc::new(MemoryBudget::default()), held_bytes_max as u64);
     budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
     let handler = tower::service_fn(move |request: Request<Body>| async move {
+        if request.headers().contains_key(CONVERTS) {
+            request.extensions().get::<ConversionFlag>().unwrap().begin();
+        }
         if let Err(status) = collect(request.into_body(), REQUEST_BYTES_MAX).await {
             return Ok(status.into_http());
         }
@@ -90,6 +95,13 @@ async fn other_calls_pass_waiting_listings() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_waits_for_something_else_lets_the_next_one_start() {
     assert_eq!(ends(0, 10, vec![grpc(LIST, 0), grpc(LIST, 0)]).await, [10, 10 + HOLD_MAX.as_secs()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_conversion_keeps_its_hold() {
+    let mut converting = grpc(LIST, 0);
+    converting.headers_mut().insert(CONVERTS, 1.into());
+    assert_eq!(ends(0, 10, vec![converting, grpc(LIST, 0)]).await, [10, 20]);
 }
 
 #[tokio::test(start_paused = true)]

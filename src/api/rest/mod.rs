@@ -16,6 +16,8 @@ mod response;
 mod routes;
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -38,6 +40,20 @@ use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::{collect, convert};
 use super::device_csv;
 use super::error::ApiError;
+
+/// An extension of a request that tells an outer layer when the handler has responded, and only the conversion is left.
+#[derive(Debug, Clone, Default)]
+pub struct ConversionFlag(Arc<AtomicBool>);
+
+impl ConversionFlag {
+    pub fn begin(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Puts REST in front of the services of the API.
 #[derive(Debug, Clone)]
@@ -150,8 +166,10 @@ where
     }
     parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     parts.headers.insert(TE, HeaderValue::from_static("trailers"));
+    let conversion = parts.extensions.remove::<ConversionFlag>().unwrap_or_default();
     let call = Request::from_parts(parts, Body::new(StreamBody::new(stream::once(message))));
     let Ok(answer) = inner.call(call).await;
+    conversion.begin();
     response::response(route, answer).await
 }
 
