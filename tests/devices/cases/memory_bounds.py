@@ -47,7 +47,7 @@ def deep_filters_and_shared_subscriptions_are_in_the_breakdown(stage):
     until(lambda: part(node, "sessions") > MIB, "the levels are counted")
     before = part(node, "sessions")
     assert all(client.try_subscribe(*(f"$share/workers/machine/{number}" for number in range(50))))
-    until(lambda: part(node, "sessions") > before + MIB, "the shared subscriptions are counted")
+    until(lambda: part(node, "sessions") > before + MIB / 2, "the shared subscriptions are counted")
     RawClient.connected(node, "home", "worker").leave()
     until(lambda: part(node, "sessions") < MIB / 10, "both are freed")
 

@@ -18,9 +18,9 @@ use crate::mqtt::version::Version;
 /// The estimated memory of a shared subscription in the catalog and in this view.
 const SHARED_SUBSCRIPTION_BYTES: u64 = 1000;
 /// The estimated memory of one partition's empty queue.
-const QUEUE_BYTES: u64 = 400;
+const QUEUE_BYTES: u64 = 200;
 /// The estimated memory of one thread's waiting request to one partition, on both sides.
-const REQUEST_BYTES: u64 = 1200;
+const REQUEST_BYTES: u64 = 650;
 
 /// A member that is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
