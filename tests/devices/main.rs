@@ -343,6 +343,14 @@ cases!(budget {
 
 cases!(memory { replacements_and_retained_messages, burst_beside_stalled_senders });
 
+cases!(memory_bounds {
+    sockets_count_unless_the_limit_is_configured,
+    deep_filters_and_shared_subscriptions_are_in_the_breakdown,
+    simultaneous_listings_stay_within_the_limit,
+});
+
+cases!(spool { a_retained_feed_is_paced_and_arrives_whole });
+
 cases!(tracing {
     outcome_of_each_publish,
     rejections_after_the_packet,
