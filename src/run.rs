@@ -69,30 +69,28 @@ fn exit_code(error: &anyhow::Error) -> ExitCode {
 /// Where the configuration of `serve` and `doctor` comes from.
 fn sources(arguments: &ServeArguments) -> Sources {
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
-    let flags = Flags {
-        encoding: arguments.text.encoding,
-        data_dir: path(&arguments.data_dir),
-        node_name: arguments.node_name.clone(),
-        mqtts: arguments.mqtts.clone(),
-        mqtt: arguments.mqtt.clone(),
-        api: arguments.api.clone(),
-        ops: arguments.ops.clone(),
-        admin_token_file: path(&arguments.admin_token_file),
-        anonymous_username: arguments.anonymous_username.clone(),
-        anonymous_password_file: path(&arguments.anonymous_password_file),
-        anonymous_addresses: arguments.anonymous_addresses.clone(),
-        anonymous_any_username: arguments.anonymous_any_username,
-        anonymous_origins: arguments.anonymous_origins.clone(),
-        tls_cert: path(&arguments.tls_cert),
-        tls_key: path(&arguments.tls_key),
-        tls_names: arguments.tls_names.clone(),
-        peer: arguments.peer.clone(),
-        advertise_peer: arguments.advertise_peer.clone(),
-        join: arguments.join.clone(),
-        expect_voters: arguments.expect_voters,
-        join_secret_file: path(&arguments.join_secret_file),
-    };
-    Sources { file: arguments.config.clone(), flags, environment: true }
+    let flags = Flags::default()
+        .with("node.data_dir", path(&arguments.data_dir))
+        .with("node.name", arguments.node_name.clone())
+        .with("listen.mqtts", arguments.mqtts.clone())
+        .with("listen.mqtt", arguments.mqtt.clone())
+        .with("listen.api", arguments.api.clone())
+        .with("listen.ops", arguments.ops.clone())
+        .with("listen.peer", arguments.peer.clone())
+        .with("security.admin_token_file", path(&arguments.admin_token_file))
+        .with("security.anonymous_username", arguments.anonymous_username.clone())
+        .with("security.anonymous_password_file", path(&arguments.anonymous_password_file))
+        .with("security.anonymous_addresses", arguments.anonymous_addresses.clone())
+        .with("security.anonymous_any_username", arguments.anonymous_any_username.then_some(true))
+        .with("security.anonymous_origins", arguments.anonymous_origins.clone())
+        .with("security.tls_cert", path(&arguments.tls_cert))
+        .with("security.tls_key", path(&arguments.tls_key))
+        .with("security.tls_names", arguments.tls_names.clone())
+        .with("cluster.advertise_peer", arguments.advertise_peer.clone())
+        .with("cluster.join", arguments.join.clone())
+        .with("cluster.expect_voters", arguments.expect_voters)
+        .with("cluster.join_secret_file", path(&arguments.join_secret_file));
+    Sources { file: arguments.config.clone(), encoding: arguments.text.encoding, flags, environment: true }
 }
 
 fn system() -> actix_rt::SystemRunner {
@@ -209,5 +207,34 @@ async fn announce(node: &app::RunningNode) -> anyhow::Result<()> {
             Ok(())
         }
         said => Ok(said?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    /// The compiler does not check the name or the type of a flag's setting.
+    #[test]
+    fn every_flag_of_serve_names_a_setting_of_its_type() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("secret");
+        std::fs::write(&file, "sixteen bytes ok").unwrap();
+        let common = "rookery serve --data-dir data --node-name n1 --mqtts off --mqtt 127.0.0.1:1883 --api off \
+                      --ops off --peer 127.0.0.1:1 --advertise-peer n1:1 --join n1:1,n2:1 --expect-voters 3 \
+                      --join-secret-file FILE --admin-token-file FILE --anonymous-username lab \
+                      --anonymous-password-file FILE --anonymous-addresses 127.0.0.1:1883 \
+                      --anonymous-any-username --anonymous-origins http://lab.example";
+        for certificate in ["--tls-names a.example,b.example", "--tls-cert FILE --tls-key FILE"] {
+            let words = common.split(' ').chain(certificate.split(' '));
+            let cli = Cli::parse_from(words.map(|it| if it == "FILE" { file.to_str().unwrap() } else { it }));
+            let CliCommand::Serve(arguments) = cli.command else { panic!("the command is serve") };
+            let config = config::load(&Sources { environment: false, ..sources(&arguments) }).unwrap();
+            assert_eq!(config.node.name.as_deref(), Some("n1"));
+            assert_eq!(config.cluster.join, ["n1:1", "n2:1"]);
+            assert!(config.listen.api.is_none() && config.security.anonymous.is_some());
+        }
     }
 }

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use rookery_engine::input::document::TextEncoding;
 use serde::Deserialize as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::settings::{Raw, Texts};
+use super::settings::Raw;
 use super::value::{GivenValue, GivenValues};
 use super::{Problem, environment, file};
 
@@ -15,57 +15,30 @@ use super::{Problem, environment, file};
 pub struct Sources {
     /// The file given with `--config`.
     pub file: Option<PathBuf>,
+    /// The encoding of that file, from `--encoding`.
+    pub encoding: Option<TextEncoding>,
     /// The flags.
     pub flags: Flags,
     /// Whether the environment is read; off in tests.
     pub environment: bool,
 }
 
-/// The flags of `rookery serve`; only those that were given.
+/// The settings that flags of `rookery serve` have given.
 #[derive(Debug, Clone, Default)]
-pub struct Flags {
-    /// `--encoding`, for the configuration file
-    pub encoding: Option<TextEncoding>,
-    /// `--data-dir`
-    pub data_dir: Option<String>,
-    /// `--node-name`
-    pub node_name: Option<String>,
-    /// `--mqtts`
-    pub mqtts: Option<String>,
-    /// `--mqtt`
-    pub mqtt: Option<String>,
-    /// `--api`
-    pub api: Option<String>,
-    /// `--ops`
-    pub ops: Option<String>,
-    /// `--admin-token-file`
-    pub admin_token_file: Option<String>,
-    /// `--anonymous-username`
-    pub anonymous_username: Option<String>,
-    /// `--anonymous-password-file`
-    pub anonymous_password_file: Option<String>,
-    /// `--anonymous-addresses`
-    pub anonymous_addresses: Option<String>,
-    /// `--anonymous-any-username`
-    pub anonymous_any_username: bool,
-    /// `--anonymous-origins`
-    pub anonymous_origins: Option<String>,
-    /// `--tls-cert`
-    pub tls_cert: Option<String>,
-    /// `--tls-key`
-    pub tls_key: Option<String>,
-    /// `--tls-names`
-    pub tls_names: Option<Vec<String>>,
-    /// `--peer`
-    pub peer: Option<String>,
-    /// `--advertise-peer`
-    pub advertise_peer: Option<String>,
-    /// `--join`
-    pub join: Option<Vec<String>>,
-    /// `--expect-voters`
-    pub expect_voters: Option<u32>,
-    /// `--join-secret-file`
-    pub join_secret_file: Option<String>,
+pub struct Flags(GivenValues);
+
+impl Flags {
+    /// Adds the value of a setting, such as `listen.api`. `None` stands for a flag that was not given.
+    #[must_use]
+    pub fn with(mut self, setting: &str, value: impl Into<Value>) -> Self {
+        let (section, key) = setting.split_once('.').expect("a setting has a section and a key");
+        let value = value.into();
+        if !value.is_null() {
+            let given = GivenValue { readings: vec![value], source: "the command line".to_owned() };
+            self.0.insert((section.to_owned(), key.to_owned()), given);
+        }
+        self
+    }
 }
 
 /// Reads all sources, and reports unknown keys and wrong types. Such keys are omitted from the result, so that the
@@ -73,7 +46,7 @@ pub struct Flags {
 pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Problem>) {
     let (mut given, mut problems) = (GivenValues::new(), Vec::new());
     if let Some(path) = &sources.file {
-        problems = file::read(path, sources.flags.encoding, &mut given);
+        problems = file::read(path, sources.encoding, &mut given);
     }
     for (name, text) in variables {
         if let Some(key) = environment::key(name) {
@@ -87,7 +60,7 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
         // A published port cannot reach the container's loopback. Every other source overrides these defaults.
         tree["listen"] = json!({ "api": "0.0.0.0:8443", "ops": "0.0.0.0:8080" });
     }
-    for ((section, key), value) in &given {
+    for ((section, key), value) in given.iter().chain(&sources.flags.0) {
         match value.typed(section, key) {
             Ok(value) => tree[section][key] = value,
             Err(problem) => problems.push(problem),
@@ -104,49 +77,5 @@ pub fn read(sources: &Sources, variables: &[(String, String)]) -> (Raw, Vec<Prob
     if is_given("in_flight_messages_max") && !is_given("qos2_in_flight_messages_max") {
         raw.limits.qos2_in_flight_messages_max = raw.limits.in_flight_messages_max.clamp(1, 65_535) as usize;
     }
-    apply_flags(&mut raw, &sources.flags);
     (raw, problems)
-}
-
-fn apply_flags(raw: &mut Raw, flags: &Flags) {
-    let set = |target: &mut String, flag: &Option<String>| {
-        if let Some(value) = flag {
-            target.clone_from(value);
-        }
-    };
-    set(&mut raw.node.data_dir, &flags.data_dir);
-    for (target, flag) in [
-        (&mut raw.listen.mqtts, &flags.mqtts),
-        (&mut raw.listen.mqtt, &flags.mqtt),
-        (&mut raw.security.anonymous_addresses, &flags.anonymous_addresses),
-        (&mut raw.security.anonymous_origins, &flags.anonymous_origins),
-    ] {
-        if let Some(list) = flag {
-            *target = Texts::One(list.clone());
-        }
-    }
-    set(&mut raw.listen.api, &flags.api);
-    set(&mut raw.listen.ops, &flags.ops);
-    let set_optional = |target: &mut Option<String>, flag: &Option<String>| {
-        if flag.is_some() {
-            target.clone_from(flag);
-        }
-    };
-    set_optional(&mut raw.node.name, &flags.node_name);
-    set_optional(&mut raw.security.admin_token_file, &flags.admin_token_file);
-    set_optional(&mut raw.security.anonymous_username, &flags.anonymous_username);
-    set_optional(&mut raw.security.anonymous_password_file, &flags.anonymous_password_file);
-    set_optional(&mut raw.security.tls_cert, &flags.tls_cert);
-    set_optional(&mut raw.security.tls_key, &flags.tls_key);
-    set_optional(&mut raw.listen.peer, &flags.peer);
-    set_optional(&mut raw.cluster.advertise_peer, &flags.advertise_peer);
-    set_optional(&mut raw.cluster.join_secret_file, &flags.join_secret_file);
-    raw.security.anonymous_any_username |= flags.anonymous_any_username;
-    if let Some(names) = &flags.tls_names {
-        raw.security.tls_names.clone_from(names);
-    }
-    if let Some(join) = &flags.join {
-        raw.cluster.join.clone_from(join);
-    }
-    raw.cluster.expect_voters = flags.expect_voters.or(raw.cluster.expect_voters);
 }

@@ -94,14 +94,12 @@ fn wider_anonymous_access_is_validated_and_announced() {
 
 #[test]
 fn all_errors_are_reported_together_with_key_value_and_rule() {
-    let flags = Flags {
-        mqtt: Some("nonsense".into()),
-        node_name: Some("a b".into()),
-        tls_cert: Some("only-one.pem".into()),
-        expect_voters: Some(2),
-        join: Some(vec!["no-port".into()]),
-        ..Flags::default()
-    };
+    let flags = Flags::default()
+        .with("listen.mqtt", "nonsense")
+        .with("node.name", "a b")
+        .with("security.tls_cert", "only-one.pem")
+        .with("cluster.expect_voters", 2)
+        .with("cluster.join", vec!["no-port"]);
     let problems = load(&Sources { flags, ..Sources::default() }).expect_err("five mistakes").0;
     let keys: Vec<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
     let expected = ["node.name", "listen.mqtt", "cluster.join", "cluster.expect_voters", "security.tls_cert"];
@@ -143,8 +141,8 @@ fn flags_win_over_the_file() {
     let file = directory.path().join("rookery.toml");
     std::fs::write(&file, "[listen]\nmqtt = \"127.0.0.1:1883\"\nops = \"off\"\n")
         .expect("the file is written");
-    let flags = Flags { mqtt: Some("127.0.0.1:1884".into()), ..Flags::default() };
-    let config = load(&Sources { file: Some(file), flags, environment: false }).expect("valid");
+    let flags = Flags::default().with("listen.mqtt", "127.0.0.1:1884").with("listen.ops", None::<String>);
+    let config = load(&Sources { file: Some(file), flags, ..Sources::default() }).expect("valid");
     assert_eq!(config.listen.mqtt, ["127.0.0.1:1884".parse().expect("an address")]);
     assert_eq!(config.listen.ops, None);
 }
@@ -282,8 +280,9 @@ fn a_file_is_read_as_editors_save_it() {
         assert!(config.node.data_dir.is_absolute(), "{:?}", config.node.data_dir);
     }
     std::fs::write(&file, b"# caf\xe9\n").expect("the file is written");
-    let flags = Flags { encoding: "windows-1252".parse().ok(), ..Flags::default() };
-    load(&Sources { file: Some(file.clone()), flags, environment: false }).expect("its encoding is named");
+    let encoding = "windows-1252".parse().ok();
+    load(&Sources { file: Some(file.clone()), encoding, ..Sources::default() })
+        .expect("its encoding is named");
     let refused = load(&Sources { file: Some(file), ..Sources::default() }).expect_err("Latin-1");
     assert!(
         refused.to_string().contains("UTF-8") && refused.to_string().contains("rookery.toml"),

@@ -22,10 +22,11 @@ static DEFAULTS: LazyLock<Value> =
     LazyLock::new(|| serde_json::to_value(Raw::default()).expect("the defaults are plain values"));
 
 /// The value of one key, from the source with the highest precedence.
+#[derive(Debug, Clone)]
 pub struct GivenValue {
     /// The possible interpretations. The first that matches the key's type is used.
     pub readings: Vec<Value>,
-    /// The file and line, or the variable.
+    /// The file and line, the variable, or the command line.
     pub source: String,
 }
 

@@ -34,14 +34,12 @@ pub async fn run(arguments: &DemoArguments, directory: &Path, mut signals: Signa
 
 fn configuration(arguments: &DemoArguments, data_dir: &Path) -> Result<Config, Problems> {
     let free_port = || Some("127.0.0.1:0".to_owned());
-    let flags = Flags {
-        data_dir: Some(data_dir.display().to_string()),
-        mqtts: arguments.mqtts.map(|address| address.to_string()).or_else(free_port),
-        api: arguments.api.map(|address| address.to_string()).or_else(free_port),
-        ops: free_port(),
-        peer: Some("off".to_owned()),
-        ..Flags::default()
-    };
+    let flags = Flags::default()
+        .with("node.data_dir", data_dir.display().to_string())
+        .with("listen.mqtts", arguments.mqtts.map(|address| address.to_string()).or_else(free_port))
+        .with("listen.api", arguments.api.map(|address| address.to_string()).or_else(free_port))
+        .with("listen.ops", free_port())
+        .with("listen.peer", "off");
     load(&Sources { flags, ..Sources::default() })
 }
 

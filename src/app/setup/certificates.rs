@@ -350,8 +350,10 @@ mod tests {
         pki::open_or_create(directory, &ServerNames::new(&[]), clock::system_time()).unwrap();
     }
 
-    fn text(path: &Path) -> Option<String> {
-        Some(path.display().to_string())
+    fn own_certificate(certificate: &Path, key: &Path) -> Flags {
+        Flags::default()
+            .with("security.tls_cert", certificate.to_str())
+            .with("security.tls_key", key.to_str())
     }
 
     fn watch(flags: Flags) -> CertificateWatch {
@@ -376,8 +378,7 @@ mod tests {
         make(&path("new"));
         // As Kubernetes mounts secrets: the files are links into a directory that is replaced as a whole.
         symlink(path("old"), path("data")).unwrap();
-        let (tls_cert, tls_key) = (text(&path("data/server.pem")), text(&path("data/server.key")));
-        let mut watch = watch(Flags { tls_cert, tls_key, ..Flags::default() });
+        let mut watch = watch(own_certificate(&path("data/server.pem"), &path("data/server.key")));
         let used = watch.used;
         poll(&mut watch);
         assert_eq!(watch.used, used);
@@ -410,8 +411,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path());
         let (certificate, key) = (directory.path().join("server.pem"), directory.path().join("server.key"));
-        let mut watch =
-            watch(Flags { tls_cert: text(&certificate), tls_key: text(&key), ..Flags::default() });
+        let mut watch = watch(own_certificate(&certificate, &key));
         fs::remove_file(certificate).unwrap();
         poll(&mut watch);
         assert!(!watch.certificate_state.is_stale.load(Ordering::Relaxed));
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_set_renews_the_certificate_that_the_node_made_for_itself() {
         let directory = tempfile::tempdir().unwrap();
-        let mut watch = watch(Flags { data_dir: text(directory.path()), ..Flags::default() });
+        let mut watch = watch(Flags::default().with("node.data_dir", directory.path().to_str()));
         let leaf = |watch: &CertificateWatch| watch.identity.key().cert[0].clone();
         let first = leaf(&watch);
         let now = clock::system_time();

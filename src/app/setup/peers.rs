@@ -137,7 +137,7 @@ mod tests {
     use crate::config::{Flags, Sources, load};
 
     fn config(directory: &Path, flags: Flags) -> Config {
-        let flags = Flags { data_dir: Some(directory.display().to_string()), ..flags };
+        let flags = flags.with("node.data_dir", directory.to_str());
         load(&Sources { flags, ..Sources::default() }).expect("valid")
     }
 
@@ -156,11 +156,11 @@ mod tests {
     #[test]
     fn a_joining_node_needs_the_join_secret() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let flags = Flags { join: Some(vec!["127.0.0.1:8550".to_owned()]), ..Flags::default() };
+        let flags = Flags::default().with("cluster.join", vec!["127.0.0.1:8550"]);
         let error = join_secret(&config(directory.path(), flags.clone())).expect_err("none is given");
         assert!(error.to_string().contains("--join-secret-file"), "{error}");
         let file = directory.path().join("secret");
-        let with_file = Flags { join_secret_file: Some(file.display().to_string()), ..flags };
+        let with_file = flags.with("cluster.join_secret_file", file.to_str());
         fs::write(&file, "  short \n").expect("it is written");
         assert!(join_secret(&config(directory.path(), with_file.clone())).is_err());
         fs::write(&file, "sixteen bytes ok\n").expect("it is written");
