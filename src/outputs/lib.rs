@@ -1,4 +1,4 @@
-//! Outputs deliver queued messages to external targets, and acknowledge them only after the target has accepted them.
+//! Outputs deliver queued messages to their targets, and acknowledge them only after the target has accepted them.
 //!
 //! Reading order:
 //! * Settings: [`definition`] validates them, and [`plan`] prepares a change.

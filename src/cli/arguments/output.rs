@@ -9,7 +9,7 @@ use super::cluster::Confirmed;
 use super::mqtt::parse_user_property;
 use super::text::TextArguments;
 
-/// Forward messages to webhooks, PostgreSQL, InfluxDB, Kafka or MQTT bridges
+/// Forward messages to webhooks, databases, Kafka, MQTT bridges, other topics or child devices
 #[derive(Subcommand, Clone, Debug)]
 pub enum OutputCommand {
     /// Create a webhook output. For other targets and settings, use a fleet file (docs/integrations/outputs.md)

@@ -1,4 +1,5 @@
-//! The log of data formats 1 to 4: a fjall [`database`]. A node writes it only while a rollback is possible.
+//! The log of data formats 1 to 4: a fjall [`database`]. Every new directory starts with this log, and converts it once
+//! the cluster writes format 5.
 //!
 //! Several checks run when it is opened. [`mark`] stores the last durable index, to detect a log that has lost entries.
 //! [`journal`] tells a torn record from damage before fjall opens its files, and [`keyspaces`] verifies fjall's other
