@@ -1,4 +1,7 @@
 //! Asks whether the cluster supports a feature. A server of an older release silently ignores unknown fields.
+//!
+//! New code calls [`Client::require_feature`]. Servers before 0.6 do not report their data format, so the other checks
+//! call a method that such a server lacks.
 
 use std::time::Duration;
 
@@ -8,9 +11,11 @@ use serde_json::json;
 use tonic::Code;
 
 use super::Client;
+use super::folder::{ACCESS, is_unknown_method};
 use crate::error::CliError;
 
-const ACCESS: &str = "rookery.admin.v1.AccessService";
+const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
+const AUTHENTICATORS: &str = "rookery.identity.v1.AuthenticatorService";
 
 /// Together five seconds, which covers several of the leader's format checks.
 const FORMAT_POLLS_MAX: usize = 20;
@@ -55,6 +60,60 @@ impl Client {
             false => Err(CliError::NotDone(format!(
                 "{name} need data format {format}: upgrade all nodes to release 0.{format} or later first"
             ))),
+        }
+    }
+
+    /// Fails if the server predates search, provisioning and mailboxes, and would ignore the fields of `what`.
+    ///
+    /// # Errors
+    /// [`CliError`], which names `what`.
+    pub async fn require_release_0_3(&mut self, what: &str) -> Result<(), CliError> {
+        self.require_method(ACCESS, "GetServerAuthority", what).await
+    }
+
+    /// Fails if the server is older than 0.4.0, and would ignore the fields of `what`.
+    ///
+    /// # Errors
+    /// [`CliError`], which names `what`.
+    pub async fn require_release_0_4(&mut self, what: &str) -> Result<(), CliError> {
+        self.require_method(LOGIN_SERVICE, "ListProviders", what).await
+    }
+
+    /// The method must need no role and always succeed, so that a newer server logs no failure.
+    async fn require_method(&mut self, service: &str, method: &str, what: &str) -> Result<(), CliError> {
+        match self.call(service, method, json!({})).await {
+            Ok(_) => Ok(()),
+            Err(error) if is_unknown_method(&error) => {
+                Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails if the server is older than 0.4.0, and would ignore `--id`. The next call reports any other refusal.
+    ///
+    /// # Errors
+    /// [`CliError`], which names the alternative.
+    pub async fn require_chosen_ids(&mut self) -> Result<(), CliError> {
+        match self.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
+            Err(CliError::Refused { code: Code::Unimplemented, .. }) => Err(CliError::NotDone(
+                "the server runs an older release without --id; set `id` in a fleet file instead".to_owned(),
+            )),
+            Ok(_) | Err(CliError::Refused { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails if the server is too old for issuers and authenticators. The next call reports any other problem.
+    ///
+    /// # Errors
+    /// [`CliError::NotDone`].
+    pub async fn require_identity_support(&mut self) -> Result<(), CliError> {
+        match self.call(AUTHENTICATORS, "List", json!({})).await {
+            Err(CliError::Refused { code: Code::Unimplemented, .. }) => Err(CliError::NotDone(
+                "the server runs an older release, which has no issuers or authenticators".to_owned(),
+            )),
+            _ => Ok(()),
         }
     }
 }

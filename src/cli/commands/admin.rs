@@ -110,7 +110,7 @@ impl CommandContext {
         expires_in_s: Option<u32>,
     ) -> Result<DynamicMessage, CliError> {
         if let Some(seconds) = expires_in_s {
-            self.refuse_older_server("--expires").await?;
+            self.client.require_release_0_3("--expires").await?;
             request["expires_in_s"] = json!(seconds);
         }
         self.client.call(TOKEN_SERVICE, method, request).await

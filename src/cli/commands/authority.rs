@@ -64,7 +64,7 @@ impl CommandContext {
 
     async fn add_authority(&mut self, arguments: &NewAuthority) -> Result<(), CliError> {
         if arguments.name_from.is_some() || arguments.name_pattern.is_some() {
-            self.require_release_0_4("--name-from and --name-pattern").await?;
+            self.client.require_release_0_4("--name-from and --name-pattern").await?;
         }
         if arguments.renew_registered {
             self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;

@@ -6,7 +6,6 @@ use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value as Json, json};
 
 use super::CommandContext;
-use super::login::LOGIN_SERVICE;
 use crate::arguments::Format;
 use crate::arguments::credential::CredentialArguments;
 use crate::arguments::registry::{
@@ -235,16 +234,10 @@ impl CommandContext {
         Ok(result)
     }
 
-    /// Applies `--id`. Servers before 0.4.0 would ignore it, and are detected as in [`Self::require_release_0_4`].
+    /// Applies `--id`.
     async fn choose_id(&mut self, id: &str) -> Result<(), CliError> {
         self.client.set_resource_id(id)?;
-        match self.client.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
-            Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => Err(CliError::NotDone(
-                "the server runs an older release without --id; set `id` in a fleet file instead".to_owned(),
-            )),
-            Ok(_) | Err(CliError::Refused { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.client.require_chosen_ids().await
     }
 
     /// Prints a result, with a generated password as its last field.

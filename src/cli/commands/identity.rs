@@ -199,16 +199,6 @@ impl CommandContext {
         Ok(parts.join(", "))
     }
 
-    /// Fails if the server is too old for issuers and authenticators. The next call reports any other problem.
-    pub(crate) async fn require_identity_support(&mut self) -> Result<(), CliError> {
-        match self.client.call(AUTHENTICATORS, "List", json!({})).await {
-            Err(CliError::Refused { code: Code::Unimplemented, .. }) => Err(CliError::NotDone(
-                "the server runs an older release, which has no issuers or authenticators".to_owned(),
-            )),
-            _ => Ok(()),
-        }
-    }
-
     async fn admitted(&mut self, devices: &AdmittedDevices) -> Result<Json, CliError> {
         let registry = REGISTRY.id_of(&mut self.client, &devices.owner.reference()).await?;
         let mut settings = json!({ "registry": registry, "admit": devices.admit });

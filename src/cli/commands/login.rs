@@ -18,7 +18,7 @@ use crate::output::value::Value;
 use crate::output::{note, print_object, remark, write};
 use crate::resource::typed;
 
-pub(super) const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
+const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 
 /// How much the polling interval grows when the issuer or the node asks for it (RFC 8628, section 3.5).
 const SLOW_DOWN: Duration = Duration::from_secs(5);

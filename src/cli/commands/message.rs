@@ -191,7 +191,7 @@ impl CommandContext {
             }
         };
         if device.is_some() {
-            self.refuse_older_server("the device to follow").await?;
+            self.client.require_release_0_3("the device to follow").await?;
         }
         let publisher_id = self.id_if_given(ENTITIES, arguments.publisher.as_ref()).await?;
         let client_id = arguments.client_id.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `rookery device find`, device status lookups for other commands, and probes for older servers.
+//! `rookery device find`, and device status lookups for other commands.
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::amount::{self, TIME_UNITS};
@@ -10,12 +10,10 @@ use serde_json::{Value as Json, json};
 
 use super::CommandContext;
 use super::list::{FOLDER, note_more};
-use super::login::LOGIN_SERVICE;
 use super::presence::STATUS;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
 use crate::arguments::{FolderListArguments, Format};
-use crate::client::folder::{ACCESS, is_unknown_method};
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME, SINCE};
 use crate::output::value::{Spelling, Value};
@@ -54,7 +52,7 @@ impl CommandContext {
             None => String::new(),
         };
         if arguments.condition.is_some() || arguments.count_by.is_some() {
-            self.refuse_older_server("--where and --count-by").await?;
+            self.client.require_release_0_3("--where and --count-by").await?;
         }
         if arguments.device_type.is_some_and(DeviceType::is_application) {
             self.client.require_feature(Feature::APPLICATIONS).await?;
@@ -152,30 +150,6 @@ impl CommandContext {
             note_more(limit);
         }
         note_left_out(&answer)
-    }
-
-    /// Fails if the server predates search, provisioning and mailboxes, and would silently ignore their fields. The
-    /// probe calls a method that such a server lacks, and that always succeeds on newer servers.
-    pub async fn refuse_older_server(&mut self, what: &str) -> Result<(), CliError> {
-        match self.client.call(ACCESS, "GetServerAuthority", json!({})).await {
-            Ok(_) => Ok(()),
-            Err(error) if is_unknown_method(&error) => {
-                Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Fails if the server is older than 0.4.0, and would ignore the fields of `what`. The probe calls a method that
-    /// such a server lacks. The method needs no role and always succeeds, so newer servers log no failure.
-    pub async fn require_release_0_4(&mut self, what: &str) -> Result<(), CliError> {
-        match self.client.call(LOGIN_SERVICE, "ListProviders", json!({})).await {
-            Ok(_) => Ok(()),
-            Err(error) if is_unknown_method(&error) => {
-                Err(CliError::NotDone(format!("the server runs an older release and would ignore {what}")))
-            }
-            Err(error) => Err(error),
-        }
     }
 
     /// Fetches a device's online and disabled status. `None` if the server does not support or permit the call.

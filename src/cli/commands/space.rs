@@ -91,10 +91,10 @@ impl CommandContext {
 
     async fn check_server_supports(&mut self, settings: &RegistrySettings) -> Result<(), CliError> {
         if settings.mailbox_s.is_some_and(|seconds| seconds > 0) {
-            self.refuse_older_server("--mailbox").await?;
+            self.client.require_release_0_3("--mailbox").await?;
         }
         if settings.reject_expired_certificates == Some(true) {
-            self.require_release_0_4("--reject-expired-certificates").await?;
+            self.client.require_release_0_4("--reject-expired-certificates").await?;
         }
         if let Some(feature) = settings.newest_feature() {
             self.client.require_feature(feature).await?;

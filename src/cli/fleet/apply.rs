@@ -44,7 +44,7 @@ impl CommandContext {
             self.require_features_of(&fleet.objects).await?;
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
-            self.require_identity_support().await?;
+            self.client.require_identity_support().await?;
             if let Some(feature) = fleet.objects.iter().find_map(Object::identity_feature) {
                 self.client.require_feature(feature).await?;
             }
@@ -173,10 +173,12 @@ impl CommandContext {
     /// Fails if the cluster is too old for a key of the objects, because an older server would silently ignore the key.
     async fn require_features_of(&mut self, objects: &[Object]) -> Result<(), CliError> {
         if objects.iter().any(Object::has_certificate_rules) {
-            self.require_release_0_4("name_from, name_pattern and reject_expired_certificates").await?;
+            self.client
+                .require_release_0_4("name_from, name_pattern and reject_expired_certificates")
+                .await?;
         }
         if objects.iter().any(Object::needs_newer_server) {
-            self.refuse_older_server("mailbox, authorities, and disabled of a device").await?;
+            self.client.require_release_0_3("mailbox, authorities, and disabled of a device").await?;
         }
         let features = [
             objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format),
