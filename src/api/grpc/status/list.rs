@@ -36,6 +36,21 @@ pub struct DeviceListing {
     pub has_keyed_tokens: bool,
 }
 
+/// How a page is found. The first strategy that fits the request is the cheapest.
+enum Strategy {
+    /// Looks up only the devices in `ids`.
+    NamedDevices,
+    /// Reads the catalog's sorted index until the page is full. Needs the default order, and a total that is already
+    /// known or not wanted.
+    OnePage,
+    /// Takes the page and the total from the search directory. Needs the default order, and no expressions.
+    DirectoryPage,
+    /// Reads the catalog's index of the devices that went offline last. Scans if that index cannot fill the page.
+    RecentlyOffline,
+    /// Evaluates, counts and sorts every device that the search directory finds.
+    FullScan,
+}
+
 impl DeviceListing {
     /// Whether the request has CEL expressions, which need a [`Scan`].
     pub fn has_expressions(&self) -> bool {
@@ -55,27 +70,41 @@ impl DeviceListing {
         let token = if order.by == Order::Latest { "" } else { &request.page_token };
         let start =
             PageStart::decode(token, |fields| DeviceCursor::parse(fields, order)).map_err(ApiError::from)?;
+        let remaining = DeviceSearch { after: start.cursor().map(DeviceCursor::position), ..search.clone() };
+        let scan_directory = |directory: Arc<DeviceDirectory>| {
+            let all = DeviceSearch { size: usize::MAX - 1, ..search.clone() };
+            self.scan_all(directory.search(&all, &self.catalog).devices, &start, search.size)
+        };
+        match self.strategy(&start) {
+            Strategy::NamedDevices => {
+                self.scan_all(search.among(&request.ids, &self.catalog), &start, search.size)
+            }
+            Strategy::OnePage => self
+                .scan_one_page(&remaining, &start.cursor().map(|it| it.totals.clone()).unwrap_or_default()),
+            Strategy::DirectoryPage => Ok(self.response(&directory().search(&remaining, &self.catalog))),
+            Strategy::RecentlyOffline => match self.catalog.recently_offline(&search) {
+                Some(found) => Ok(self.response(&found)),
+                None => scan_directory(directory()),
+            },
+            Strategy::FullScan => scan_directory(directory()),
+        }
+    }
+
+    fn strategy(&self, start: &PageStart<DeviceCursor>) -> Strategy {
+        let (request, order) = (&self.request, DeviceOrder::of(&self.request).by);
+        let follows_index = order == Order::Unspecified && request.count_by.is_empty() && start.offset() == 0;
+        let has_total = start.cursor().is_some_and(|it| it.totals.total.is_some());
         if !request.ids.is_empty() {
-            return self.scan_all(search.among(&request.ids, &self.catalog), &start, search.size);
+            Strategy::NamedDevices
+        } else if follows_index && (has_total || request.skip_total && self.has_keyed_tokens) {
+            Strategy::OnePage
+        } else if follows_index && !self.has_expressions() {
+            Strategy::DirectoryPage
+        } else if order == Order::Latest && !self.has_expressions() {
+            Strategy::RecentlyOffline
+        } else {
+            Strategy::FullScan
         }
-        if order.by == Order::Unspecified && request.count_by.is_empty() && start.offset() == 0 {
-            let search = DeviceSearch { after: start.cursor().map(DeviceCursor::position), ..search.clone() };
-            let totals = start.cursor().map(|it| it.totals.clone()).unwrap_or_default();
-            if totals.total.is_some() || request.skip_total && self.has_keyed_tokens {
-                return self.scan_one_page(&search, &totals);
-            }
-            if !self.has_expressions() {
-                return Ok(self.response(&directory().search(&search, &self.catalog)));
-            }
-        }
-        if order.by == Order::Latest
-            && !self.has_expressions()
-            && let Some(found) = self.catalog.recently_offline(&search)
-        {
-            return Ok(self.response(&found));
-        }
-        let size = std::mem::replace(&mut search.size, usize::MAX - 1);
-        self.scan_all(directory().search(&search, &self.catalog).devices, &start, size)
     }
 
     /// Reads in the default order from the cursor on, until the page is full.
