@@ -224,7 +224,8 @@ impl Driver {
                 None => self.traffic.start_saturated(),
                 Some(rate) => {
                     let publishers = self.plan.publishers.len();
-                    self.traffic.start_paced(pace::spread(start_ns, rate, publishers));
+                    let paces = if self.job.scenario.random_arrivals { pace::random } else { pace::spread };
+                    self.traffic.start_paced(paces(start_ns, rate, publishers));
                 }
             },
             Command::Record { from_ns, until_ns } => self.traffic.record(from_ns..until_ns),

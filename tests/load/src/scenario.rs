@@ -163,6 +163,9 @@ pub struct Scenario {
     /// Messages per second of all publishers together (open loop); without it the loop is closed.
     #[serde(default)]
     pub rate_per_s: Option<f64>,
+    /// With a rate, messages are due at random times instead of at even distances.
+    #[serde(default)]
+    pub random_arrivals: bool,
     /// Connections being opened at a time.
     #[serde(default = "opening")]
     pub opening: usize,

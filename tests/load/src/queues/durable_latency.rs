@@ -1,14 +1,15 @@
 //! Latency and CPU of durable messages with and without group commit, beside NATS and RabbitMQ.
 //!
 //! The brokers alternate, because the machine's speed drifts. Each round starts a new cluster, so that no idle broker
-//! takes CPU time from the measured one.
+//! takes CPU time from the measured one. Messages arrive at random times, because even spacing hides the group commit's
+//! delay at low rates.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 
 use super::named;
-use super::ordinary::{Costs, RATES, SESSION};
+use super::ordinary::{Costs, SESSION};
 use super::table::{Goal, Table};
 use crate::args::QueuesArguments;
 use crate::broker::{Broker, Kind};
@@ -16,6 +17,9 @@ use crate::report::Report;
 use crate::run::Durations;
 use crate::scenario::Scenario;
 use crate::suite::run_on;
+
+/// The group commit begins to delay random arrivals at about the lowest rate.
+const RATES: [u32; 4] = [100, 200, 1000, 5000];
 
 /// A broker with one setting, and its reports by rate.
 struct Contender {
@@ -40,7 +44,7 @@ impl Contender {
         }
         let durations = Durations { warmup_s: 2.0, measure_s, drain_s: 10.0, open_s: 60.0 };
         for rate in RATES {
-            let paced = Scenario { rate_per_s: Some(rate.into()), ..scenario.clone() };
+            let paced = Scenario { rate_per_s: Some(rate.into()), random_arrivals: true, ..scenario.clone() };
             let report = run_on(&broker, &paced, durations, 1)?;
             eprint!("[{} at {rate}/s] {}", self.name, report.text());
             ensure!(report.faults().is_empty(), "at {rate}/s: {}", report.faults().join(", "));
