@@ -28,13 +28,14 @@ use sha2::{Digest as _, Sha256};
 use super::{Answer, file, is_within, unpack};
 
 /// Each release, with the Unix time an hour after its files were written.
-const RELEASES: [(&str, i64); 6] = [
+const RELEASES: [(&str, i64); 7] = [
     ("0.3.0", 1_798_409_546),
     ("0.4.0", 1_798_629_089),
     ("0.5.0", 1_798_734_261),
     ("0.6.0", 1_798_799_160),
     ("0.7.0", 1_798_876_819),
     ("0.8.0", 1_798_987_917),
+    ("0.9.0", 1_799_072_813),
 ];
 /// The addresses that are stored in the files.
 const PEERS: [&str; 3] = ["127.56.12.1:28550", "127.56.12.2:28550", "127.56.12.3:28550"];
@@ -56,6 +57,8 @@ struct Backlog {
     outputs: Vec<Output>,
     #[serde(default)]
     broadcasts: Vec<Broadcast>,
+    #[serde(default)]
+    local_outputs: Vec<LocalOutput>,
 }
 
 /// Username, password, client ID and protocol level.
@@ -106,6 +109,16 @@ struct Output {
     name: String,
     waiting: Vec<Value>,
     dead: Vec<Value>,
+}
+
+/// A paused output that publishes in its own registry, with the payload that its waiting message must produce.
+#[derive(Deserialize)]
+struct LocalOutput {
+    /// The registry's own login.
+    login: Login,
+    name: String,
+    filter: String,
+    payload: String,
 }
 
 /// One test, because all clusters and backups use the same addresses.
@@ -234,7 +247,23 @@ impl Stored {
                 }
                 output.expect_records(&webhook).await;
             }
+            for output in &self.backlog.local_outputs {
+                self.expect_local_output(&nodes[0], output).await;
+            }
         });
+    }
+
+    async fn expect_local_output(&self, node: &Node, output: &LocalOutput) {
+        let Login(registry, password, client_id, _) = &output.login;
+        let mut reader =
+            Client::connected_tcp(node, &Connect::new(client_id).login(registry, password)).await;
+        reader.subscribe_one(&output.filter).await;
+        self.run_at(node, &["output", "resume", &output.name, "--registry-id", registry]);
+        let mut message = reader.receive().await;
+        while message.retain {
+            message = reader.receive().await;
+        }
+        assert_eq!(message.text(), output.payload, "output {} of {registry}", output.name);
     }
 }
 
