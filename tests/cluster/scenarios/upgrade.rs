@@ -22,7 +22,7 @@ use crate::{binary, workload::Workload};
 const SESSIONS_FORMAT: u64 = 3;
 
 /// The newest format that the server under test writes.
-pub(super) const NEWEST_FORMAT: u64 = 9;
+pub(super) const NEWEST_FORMAT: u64 = 10;
 
 /// A release, as clusters tell it from others.
 pub(super) struct Release {
@@ -164,8 +164,12 @@ fn a_held_format_allows_a_downgrade() {
     });
     let directory = janitor::new_directory("held-");
     let mut unknown = Node::command(Path::new(binary()), &directory);
-    let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", "10").output().expect("the program runs");
+    let next = (NEWEST_FORMAT + 1).to_string();
+    let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", &next).output().expect("the program runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("cluster.hold_format must be 1 to 9 (is 10)"), "{text}");
+    assert!(
+        text.contains(&format!("cluster.hold_format must be 1 to {NEWEST_FORMAT} (is {next})")),
+        "{text}"
+    );
     assert!(!output.status.success());
 }

@@ -2,12 +2,15 @@
 
 import json
 import os
+import ssl
 import time
+import urllib.request
 
 from clients import PASSWORD, properties
+from nodes import TOKEN
 from plant import OUTPUTS, REGISTRY, Plant
 from receiver import Receiver
-from stage import same, until
+from stage import HOST, same, until
 
 from cases.children import JWT_SECRET, Site, child, device, with_keys
 
@@ -203,8 +206,15 @@ def in_a_broker_namespace(stage):
     until(lambda: plant.node.json("output", "get", "web")["status"]["sent"] == 1, "the webhook gets the copy")
 
 
+def export_for_format(node, known_format):
+    url = f"https://{HOST}:{node.ports['api']}/rookery/v1/fleet:export?knownFormat={known_format}"
+    request = urllib.request.Request(url, headers={"authorization": f"Bearer {TOKEN}"})
+    with urllib.request.urlopen(request, context=ssl.create_default_context(cafile=node.data / "pki/ca.pem")) as answer:
+        return answer.read().decode()
+
+
 def needs_format_9(stage):
-    """An older CLI drops the new keys from an export, so applying that export must fail."""
+    """A CLI of format 8 drops the new keys from an export, so that export must be invalid. Later CLIs keep them."""
     site = Site(stage, ROOKERY_CLUSTER__HOLD_FORMAT="8")
     node, current = site.node, stage.program
     with_new_keys = [
@@ -223,7 +233,8 @@ def needs_format_9(stage):
     until(lambda: node.rest("PUT", f"{OUTPUTS}/out", with_new_keys[0])[0] == 200, "format 9")
     for keys in with_new_keys:
         site.apply(out=keys)
+        stored = node.json("export")
+        assert "export again with rookery 0.9" in export_for_format(node, 8)
         stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-        exported = stage.file("exported.yaml", json.dumps(node.json("export")))
-        assert "export again with rookery 0.9" in node.run("apply", "-f", exported, code=1)
+        same(node.json("export"), stored)
         stage.program = current

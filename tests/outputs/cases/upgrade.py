@@ -11,15 +11,16 @@ from stage import until
 from traffic import Traffic
 
 HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
+NEWEST_FORMAT = 10
 
 
 def until_newest_format(node):
     def writes_newest_format():
         # The command fails briefly while partition leadership moves back to a restarted node.
         ended = node.attempt("cluster", "status", "--format", "json")
-        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == 9
+        return ended.returncode == 0 and json.loads(ended.stdout)["format"] == NEWEST_FORMAT
 
-    until(writes_newest_format, "the cluster is healthy and writes format 9")
+    until(writes_newest_format, f"the cluster is healthy and writes format {NEWEST_FORMAT}")
 
 
 def held_format(stage, database):
