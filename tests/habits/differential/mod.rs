@@ -3,7 +3,8 @@
 //! A [`script`] is played by the [`player`], which returns an [`outcome`]. A [`crowd`] follows each script.
 //! [`mosquitto`] starts the reference. Odd seeds run on nodes with tiny thresholds.
 //! `ROOKERY_HABITS_SEED` is the first seed, `ROOKERY_HABITS_SCRIPTS` the number of scripts, and
-//! `ROOKERY_TEST_LATENCY_MS` replaces the default latency of 2 ms and 2 ms.
+//! `ROOKERY_TEST_LATENCY_MS` replaces the default latency of 2 ms and 2 ms. [`previous_release`] plays the same
+//! scripts, with [`disruptions`], on two releases of Rookery.
 //!
 //! # Deliberate differences
 //!
@@ -17,12 +18,14 @@
 //! everything before it closes the socket. Rookery's client does not.
 
 mod crowd;
+mod disruptions;
 mod mosquitto;
 mod outcome;
 mod player;
+mod previous_release;
 mod script;
 
-use std::{env, panic::AssertUnwindSafe};
+use std::{env, ops::Range, panic::AssertUnwindSafe};
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use rookery_harness::{
@@ -35,7 +38,7 @@ use rookery_harness::{
 use self::{
     crowd::Crowd,
     mosquitto::Mosquitto,
-    player::{Broker, play},
+    player::{Broker, Logins, play},
     script::Script,
 };
 use crate::create_broker;
@@ -58,24 +61,39 @@ fn clients_cannot_tell_rookery_from_mosquitto_past_every_threshold() {
     compare_seeds(true);
 }
 
-fn compare_seeds(is_tiny: bool) {
+fn seeds(default_count: u64) -> Range<u64> {
     let first = variable("ROOKERY_HABITS_SEED").or_else(|| variable("ROOKERY_TEST_SEED")).unwrap_or(1);
-    let seeds = first..first + variable("ROOKERY_HABITS_SCRIPTS").unwrap_or(SCRIPTS);
-    let seeds = seeds.filter(|seed| (seed % 2 == 1) == is_tiny);
+    first..first + variable("ROOKERY_HABITS_SCRIPTS").unwrap_or(default_count)
+}
+
+fn usual_latency() -> Latency {
+    Latency::asked().unwrap_or(Latency::CLOUD)
+}
+
+fn options() -> Options {
     // On a busy machine the default lease can expire, which disconnects the node's clients.
     let environment = vec![("ROOKERY_CLUSTER__LEASE_MS".to_owned(), "10000".to_owned())];
-    let options = Options { environment, ..Options::three(Way::Proxy) };
-    let cluster = Cluster::start(binary(), options.with_tiny_thresholds(is_tiny));
+    Options { environment, ..Options::three(Way::Proxy) }
+}
+
+/// Creates the partitions, which takes a persistent session, and then slows the disks and the network down.
+async fn warm_up(cluster: &Cluster, broker: Broker<'_>) {
+    broker.client(0, "first", true).await.disconnect().await;
+    cluster.run(0, &["cluster", "wait"]);
+    cluster.set_latency(usual_latency());
+}
+
+fn compare_seeds(is_tiny: bool) {
+    let seeds = seeds(SCRIPTS).filter(|seed| (seed % 2 == 1) == is_tiny);
+    let cluster = Cluster::start(binary(), options().with_tiny_thresholds(is_tiny));
     let mosquitto = Mosquitto::start();
     let failed: Vec<u64> = run(async {
         let api = cluster.api(0);
         let entity = create_broker(&api).await;
         cluster.wait_until_applied(&api).await;
-        let (reference, rookery) = (Broker::Mosquitto(mosquitto.address), Broker::Rookery(&cluster, &entity));
-        // The first persistent session creates the partitions.
-        rookery.client(0, "first", true).await.disconnect().await;
-        cluster.run(0, &["cluster", "wait"]);
-        cluster.set_latency(Latency::asked().unwrap_or(Latency::CLOUD));
+        let reference = Broker::Mosquitto(mosquitto.address);
+        let rookery = Broker::Rookery(&cluster, Logins { space: &entity, device: None });
+        warm_up(&cluster, rookery).await;
         let failure = async |seed| {
             let (script, crowd) = (Script::generate(seed), Crowd::generate(seed));
             let compare = async {

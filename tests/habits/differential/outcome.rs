@@ -4,22 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_harness::packet::{Message, Packet};
 
-/// The payload, QoS and retain flag of a message.
-type Delivery = (String, u8, bool);
+use super::script::BURST;
 
-/// Messages by topic and by the visit in which they were published. MQTT orders only those.
+/// The payload without its padding, and the size, QoS and retain flag of a message.
+type Delivery = (String, usize, u8, bool);
+
+/// Messages by topic and by the visit in which they were published. MQTT orders only those. A burst's topics count as
+/// one.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Deliveries(BTreeMap<(String, char), Vec<Delivery>>);
 
 impl Deliveries {
     pub fn add(&mut self, message: &Message) {
-        let payload = message.text();
+        let payload = message.text().trim_end().to_owned();
         let visit = payload.chars().next().unwrap_or_default();
-        self.0.entry((message.topic.clone(), visit)).or_default().push((
-            payload,
-            message.quality,
-            message.retain,
-        ));
+        let topic = message.topic.split(BURST).next().unwrap_or_default().to_owned();
+        let delivery = (payload, message.payload.len(), message.quality, message.retain);
+        self.0.entry((topic, visit)).or_default().push(delivery);
     }
 
     pub fn count(&self) -> usize {
@@ -49,6 +50,8 @@ pub struct Outcome {
     /// The topics and payloads that a persistent device has received with QoS 1 or 2. How often a message comes depends
     /// on whether the device has left before its acknowledgement.
     pub kept: BTreeSet<(String, String)>,
+    /// The same payloads by topic, in the order of their first arrival.
+    pub kept_order: BTreeMap<String, Vec<String>>,
     /// The device's messages and wills, at a connected observer and at a persistent one that was offline.
     pub live: Deliveries,
     pub queued: Deliveries,
@@ -57,7 +60,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Rookery's outcome is on the left, and Mosquitto's on the right.
+    /// The outcome under test is on the left, and the reference's on the right.
     pub fn assert_matches(&self, expected: &Self) {
         for (number, (seen, expected)) in (1..).zip(self.visits.iter().zip(&expected.visits)) {
             assert_eq!(seen.session_present, expected.session_present, "session present in visit {number}");

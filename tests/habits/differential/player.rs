@@ -2,7 +2,8 @@
 //!
 //! Nothing waits for a fixed time. The device's last packet before it leaves is a *marker*, which tells the connected
 //! observer that the broker has processed the rest. On Rookery, observers also wait for as many messages as they had on
-//! Mosquitto, and any further message arrives before the final marker.
+//! the reference, and any further message arrives before the final marker. If Rookery is the reference itself, they
+//! wait for as many as the script sends.
 
 use std::{
     collections::BTreeSet,
@@ -14,13 +15,15 @@ use rookery_harness::{
     api::Entity,
     client::{Client, Outcome as PublishOutcome},
     cluster::Cluster,
+    latency::Latency,
     packet::{self, Connect, Message, Packet},
     runtime::let_time_pass,
 };
 
 use super::{
     outcome::{Deliveries, Outcome, Seen},
-    script::{Ending, Publication, Script, Step, Visit},
+    script::{Conditions, Ending, Publication, Script, Step, Visit},
+    usual_latency,
 };
 use crate::{connection::Connection, login};
 
@@ -36,16 +39,50 @@ const SYNC: &str = "sync";
 #[derive(Clone, Copy)]
 pub enum Broker<'a> {
     Mosquitto(SocketAddr),
-    Rookery(&'a Cluster, &'a Entity),
+    Rookery(&'a Cluster, Logins<'a>),
+}
+
+#[derive(Clone, Copy)]
+pub struct Logins<'a> {
+    /// A broker namespace or a registry.
+    pub space: &'a Entity,
+    /// The script's device, if the space is a registry.
+    pub device: Option<&'a Entity>,
 }
 
 impl Broker<'_> {
     pub fn connect(self, client_id: &str, is_persistent: bool) -> Connect {
         let connect = match self {
             Self::Mosquitto(_) => Connect::new(client_id).keep_alive_s(600),
-            Self::Rookery(_, entity) => login(entity, client_id),
+            Self::Rookery(_, logins) => login(logins.space, client_id),
         };
         if is_persistent { connect.persistent(3600) } else { connect }
+    }
+
+    /// The same broker, for the device's connections.
+    fn for_device(self) -> Self {
+        match self {
+            Self::Rookery(cluster, Logins { device: Some(space), .. }) => {
+                Self::Rookery(cluster, Logins { space, device: None })
+            }
+            _ => self,
+        }
+    }
+
+    /// A script's topic or filter. In a registry, most are built-in topics of the device, and the rest custom topics.
+    fn topic(self, seed: u64, relative: &str) -> String {
+        let Self::Rookery(_, Logins { device: Some(device), .. }) = self else {
+            return format!("{seed}/{relative}");
+        };
+        let kind = match relative.split('/').collect::<Vec<_>>()[..] {
+            ["out", "#"] => "+",
+            ["out", "stored", _] | ["out", _, "b"] => "state",
+            ["out", ..] => "events",
+            ["in", "a"] => "commands",
+            ["in", "b", ..] => "config",
+            _ => return format!("{seed}/{relative}"),
+        };
+        format!("$devices/{}/{kind}/{relative}", device.id())
     }
 
     pub fn address(self, node: usize) -> SocketAddr {
@@ -94,17 +131,15 @@ struct Device {
     seen: Seen,
 }
 
-/// `expected` is the outcome on Mosquitto.
+/// `expected` is the outcome on the reference.
 pub async fn play(script: &Script, broker: Broker<'_>, expected: Option<&Outcome>) -> Outcome {
     let name = |role: &str| format!("{role}-{}", script.seed);
-    let [outgoing, end, marker] = ["out/#", END, MARKER].map(|it| format!("{}/{it}", script.seed));
+    let [outgoing, end] = ["out/#", END].map(|it| broker.topic(script.seed, it));
     let filters = [(outgoing.as_str(), 2), (end.as_str(), 2)];
     let mut archive = broker.client(0, &name("archive"), true).await;
     archive.subscribe(&filters).await;
     archive.disconnect().await;
-    let mut observer = broker.client(1, &name("observer"), false).await;
-    observer.subscribe(&[filters[0], filters[1], (&marker, 2)]).await;
-    let backend = broker.client(2, &name("backend"), false).await;
+    let (observer, backend) = connect_peers(script, broker).await;
     let mut player =
         Player { script, broker, backend, observer, outcome: Outcome::default(), last_identifier: 0 };
     for visit in &script.visits {
@@ -112,7 +147,8 @@ pub async fn play(script: &Script, broker: Broker<'_>, expected: Option<&Outcome
     }
     let mut archive = broker.client(0, &name("archive"), true).await;
     let mut queued = Deliveries::default();
-    while queued.count() < expected.map_or(0, |it| it.queued.count()) {
+    let sent = player.sent(script.visits.len()).filter(|quality| *quality > 0).count();
+    while queued.count() < expected.map_or(sent, |it| it.queued.count()) {
         Some(archive.receive().await).iter().filter(|it| it.quality > 0).for_each(|it| queued.add(it));
     }
     let mut late = broker.client(2, &name("late"), false).await;
@@ -124,6 +160,17 @@ pub async fn play(script: &Script, broker: Broker<'_>, expected: Option<&Outcome
     read_to_marker(&mut late, &end).await.iter().for_each(|it| outcome.retained.add(it));
     read_to_marker(&mut archive, &end).await.iter().filter(|it| it.quality > 0).for_each(|it| queued.add(it));
     Outcome { queued, ..outcome }
+}
+
+/// Connects the observer and the backend. The observer skips the messages that are stored already.
+async fn connect_peers(script: &Script, broker: Broker<'_>) -> (Client, Client) {
+    let [outgoing, end, marker] = ["out/#", END, MARKER].map(|it| broker.topic(script.seed, it));
+    let mut observer = broker.client(1, &format!("observer-{}", script.seed), false).await;
+    observer.subscribe(&[(&outgoing, 2), (&end, 2), (&marker, 2)]).await;
+    let mut backend = broker.client(2, &format!("backend-{}", script.seed), false).await;
+    backend.publish(&marker, b"").await;
+    read_to_marker(&mut observer, &marker).await;
+    (observer, backend)
 }
 
 pub async fn read_to_marker(client: &mut Client, marker: &str) -> Vec<Message> {
@@ -138,7 +185,28 @@ pub async fn read_to_marker(client: &mut Client, marker: &str) -> Vec<Message> {
 
 impl Player<'_> {
     fn topic(&self, relative: &str) -> String {
-        format!("{}/{relative}", self.script.seed)
+        self.broker.topic(self.script.seed, relative)
+    }
+
+    /// The QoS of each message that the first `visits` send to observers. Empty for Mosquitto, which needs no waiting.
+    fn sent(&self, visits: usize) -> impl Iterator<Item = u8> {
+        let visits = if matches!(self.broker, Broker::Mosquitto(_)) { 0 } else { visits };
+        self.script.visits[..visits].iter().flat_map(Visit::observable)
+    }
+
+    /// Restarts the visit's node, and sets the time of an fsync.
+    async fn prepare(&mut self, conditions: &Conditions) {
+        let Broker::Rookery(cluster, _) = self.broker else { return };
+        if let Some(node) = conditions.restart {
+            cluster.stop(node);
+            cluster.restart(node);
+            cluster.wait_until_all_ready();
+            cluster.run(node, &["cluster", "wait"]);
+            (self.observer, self.backend) = connect_peers(self.script, self.broker).await;
+        }
+        if let Some(milliseconds) = conditions.fsync_ms {
+            cluster.set_latency(Latency { fsync: Duration::from_millis(milliseconds), ..usual_latency() });
+        }
     }
 
     fn message(&self, publication: &Publication) -> Message {
@@ -148,6 +216,7 @@ impl Player<'_> {
 
     async fn visit(&mut self, visit: &Visit, expected: Option<&Outcome>) {
         let number = self.outcome.visits.len();
+        self.prepare(&visit.conditions).await;
         for publication in &visit.before {
             self.publish_to_device(publication).await;
         }
@@ -166,7 +235,9 @@ impl Player<'_> {
                 device.read(visit).await;
             }
         }
-        device.unwritten.push(Message::new(&self.topic(MARKER), b"", 0).encode());
+        if !visit.conditions.returns_at_once {
+            device.unwritten.push(Message::new(&self.topic(MARKER), b"", 0).encode());
+        }
         match visit.ending {
             Ending::Disconnect => device.unwritten.push(packet::DISCONNECT.into()),
             Ending::DisconnectWithWill => device.unwritten.push(DISCONNECT_WITH_WILL.into()),
@@ -176,16 +247,24 @@ impl Player<'_> {
         let Device { connection, received, mut seen, .. } = device;
         match self.broker {
             Broker::Mosquitto(_) => connection.close_patiently().await,
+            Broker::Rookery(..) if visit.conditions.closes_patiently => connection.close_patiently().await,
             Broker::Rookery(..) => drop(connection),
         }
         for message in received {
             if self.script.is_persistent && message.quality > 0 {
-                self.outcome.kept.insert((message.topic.clone(), message.text()));
+                if self.outcome.kept.insert((message.topic.clone(), message.text())) {
+                    self.outcome.kept_order.entry(message.topic.clone()).or_default().push(message.text());
+                }
             } else if !self.script.is_persistent && visit.reads_all {
                 seen.messages.add(&message);
             }
         }
-        self.observe(expected.map(|it| it.visits[number].observed)).await;
+        if !visit.conditions.returns_at_once {
+            self.observe(expected.map(|it| it.visits[number].observed)).await;
+        }
+        if let (Broker::Rookery(cluster, _), Some(_)) = (self.broker, visit.conditions.fsync_ms) {
+            cluster.set_latency(usual_latency());
+        }
         self.outcome.visits.push(Seen { observed: self.outcome.live.count(), ..seen });
     }
 
@@ -202,7 +281,7 @@ impl Player<'_> {
     async fn connect(&self, visit: &Visit) -> Device {
         let name = format!("device-{}", self.script.seed);
         let client_id = self.script.client_id.of(&name, self.outcome.visits.len());
-        let mut connect = self.broker.connect(&client_id, self.script.is_persistent);
+        let mut connect = self.broker.for_device().connect(&client_id, self.script.is_persistent);
         connect = connect.version_5(self.script.speaks_5);
         if let Some(will) = visit.will.as_ref().map(|will| self.message(will)) {
             connect = connect.will(&will.topic, &will.payload, will.quality, will.retain);
@@ -229,6 +308,12 @@ impl Player<'_> {
             Step::Unsubscribe(filter) => packet::unsubscribe(identifier, &[&self.topic(filter)]),
             Step::Publish(it) if it.quality == 0 => return device.unwritten.push(self.message(it).encode()),
             Step::Publish(it) => Message { packet_identifier: identifier, ..self.message(it) }.encode(),
+            Step::Burst(burst) => {
+                for publication in burst.publications() {
+                    Box::pin(self.step(device, visit, &Step::Publish(publication))).await;
+                }
+                return;
+            }
             Step::Ping => {
                 device.pings += 1;
                 return device.unwritten.push(packet::PINGREQ.into());
@@ -247,12 +332,13 @@ impl Player<'_> {
     async fn observe(&mut self, expected: Option<usize>) {
         let marker = self.topic(MARKER);
         let mut messages = read_to_marker(&mut self.observer, &marker).await;
-        if expected.is_none() {
+        if matches!(self.broker, Broker::Mosquitto(_)) {
             self.backend.try_publish_message(Message::new(&marker, b"", 2)).await;
             messages.extend(read_to_marker(&mut self.observer, &marker).await);
         }
         messages.iter().for_each(|it| self.outcome.live.add(it));
-        while self.outcome.live.count() < expected.unwrap_or(0) {
+        let sent = self.sent(self.outcome.visits.len() + 1).count();
+        while self.outcome.live.count() < expected.unwrap_or(sent) {
             self.outcome.live.add(&self.observer.receive().await);
         }
     }

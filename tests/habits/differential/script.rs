@@ -13,6 +13,8 @@ use crate::connection::Transport;
 const FILTERS: [&str; 4] = ["in/a", "in/b/#", "in/c/+/x", "in/never"];
 const INCOMING: [&str; 4] = ["in/a", "in/b/1", "in/b/2", "in/c/1/x"];
 pub const ECHO: &str = "echo";
+/// The start of the last level of a burst's topics.
+pub const BURST: &str = "burst-";
 
 #[derive(Clone, Debug)]
 pub struct Publication {
@@ -23,11 +25,35 @@ pub struct Publication {
     pub retain: bool,
 }
 
+/// Messages that the device sends without a break. They alternate between two topics, and keep their order across both.
+#[derive(Clone, Debug)]
+pub struct Burst {
+    pub visit: usize,
+    pub count: usize,
+    /// The payloads are padded with spaces to this size.
+    pub bytes: usize,
+    pub quality: u8,
+    pub retain: bool,
+}
+
+impl Burst {
+    pub fn publications(&self) -> impl Iterator<Item = Publication> {
+        let kind = if self.retain { "stored" } else { "plain" };
+        (0..self.count).map(move |number| Publication {
+            topic: format!("out/{kind}/{BURST}{}", number % 2),
+            payload: format!("{:1$}", format!("{}-burst-{number}", self.visit), self.bytes),
+            quality: self.quality,
+            retain: self.retain,
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum Step {
     Subscribe(Vec<(&'static str, u8)>),
     Unsubscribe(&'static str),
     Publish(Publication),
+    Burst(Burst),
     Ping,
     /// Writes the packets so far, and lets this many milliseconds pass without reading.
     Pause(u64),
@@ -77,6 +103,32 @@ pub struct Visit {
     /// Whether the device reads everything that is due to it before it leaves.
     pub reads_all: bool,
     pub ending: Ending,
+    pub conditions: Conditions,
+}
+
+/// What only Rookery can play. See [`super::disruptions`].
+#[derive(Debug, Default)]
+pub struct Conditions {
+    /// The node that is restarted before the visit.
+    pub restart: Option<usize>,
+    /// The time of an fsync on all nodes during the visit.
+    pub fsync_ms: Option<u64>,
+    /// Whether the device lets the broker read everything, because its kernel would discard a large unsent rest.
+    pub closes_patiently: bool,
+    /// Whether the next visit begins before the broker has noticed the end of this one.
+    pub returns_at_once: bool,
+}
+
+impl Visit {
+    /// The QoS of each message that an observer gets from this connection, including its last will.
+    pub fn observable(&self) -> impl Iterator<Item = u8> {
+        let published = self.steps.iter().flat_map(|step| match step {
+            Step::Publish(it) if it.topic.starts_with("out/") => vec![it.quality],
+            Step::Burst(it) => vec![it.quality; it.count],
+            _ => Vec::new(),
+        });
+        published.chain(self.will.iter().filter(|_| self.ending != Ending::Disconnect).map(|it| it.quality))
+    }
 }
 
 #[derive(Debug)]
@@ -152,6 +204,7 @@ impl Generator {
             steps,
             reads_all,
             ending: self.pick(&[Ending::Disconnect, Ending::Disconnect, Ending::Close, with_will]),
+            conditions: Conditions::default(),
         }
     }
 }
@@ -176,7 +229,8 @@ impl fmt::Display for Script {
             "script {}: MQTT {version}, {session} session, {:?} ID",
             self.seed, self.client_id
         )?;
-        for Visit { before, node, transport, will, steps, reads_all, ending } in &self.visits {
+        for Visit { before, node, transport, will, steps, reads_all, ending, conditions } in &self.visits {
+            writeln!(formatter, "  {conditions:?}")?;
             before.iter().try_for_each(|it| writeln!(formatter, "  backend: {it:?}"))?;
             writeln!(formatter, "  connect to node {node} over {transport:?}, with the will {will:?}")?;
             steps.iter().try_for_each(|it| writeln!(formatter, "    {it:?}"))?;
