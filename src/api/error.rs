@@ -152,6 +152,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         Rejection::InvalidAlias(_)
         | Rejection::TooManyAliases { .. }
         | Rejection::InvalidLabels(_)
+        | Rejection::DisconnectNeedsRejection
         | Rejection::NotPermanent { .. } => Code::InvalidArgument,
         Rejection::TooMany { .. } => Code::ResourceExhausted,
         Rejection::RegistryNotEmpty { .. }

@@ -15,6 +15,7 @@
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file brings back.
+//! * [`crl`] verifies and stores certificate revocation lists.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -27,6 +28,7 @@ mod body;
 mod consistency;
 pub mod convert;
 pub mod credential;
+mod crl;
 mod device_csv;
 pub mod error;
 pub mod follow;

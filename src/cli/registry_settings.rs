@@ -12,6 +12,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 pub struct RegistrySettings {
     pub mailbox_s: Option<u32>,
     pub reject_expired_certificates: Option<bool>,
+    pub disconnect_expired_certificates: Option<bool>,
     pub private_monitoring: Option<bool>,
     pub strict_topics: Option<bool>,
     /// In its canonical text.
@@ -29,13 +30,20 @@ pub enum EnabledValue {
 impl RegistrySettings {
     /// The settings that are on, in the order of the output.
     pub fn enabled(&self) -> Vec<(SpaceSetting, EnabledValue)> {
-        let Self { mailbox_s, reject_expired_certificates, private_monitoring, strict_topics, silent_after } =
-            self;
+        let Self {
+            mailbox_s,
+            reject_expired_certificates,
+            disconnect_expired_certificates,
+            private_monitoring,
+            strict_topics,
+            silent_after,
+        } = self;
         let flag = |value: Option<bool>| (value == Some(true)).then_some(EnabledValue::True);
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
         let rows = [
             (SpaceSetting::Mailbox, mailbox.map(EnabledValue::Text)),
             (SpaceSetting::RejectExpiredCertificates, flag(*reject_expired_certificates)),
+            (SpaceSetting::DisconnectExpiredCertificates, flag(*disconnect_expired_certificates)),
             (SpaceSetting::PrivateMonitoring, flag(*private_monitoring)),
             (SpaceSetting::StrictTopics, flag(*strict_topics)),
             (
@@ -59,6 +67,7 @@ impl From<&pb::Settings> for RegistrySettings {
         Self {
             mailbox_s: settings.mailbox_s,
             reject_expired_certificates: settings.reject_expired_certificates,
+            disconnect_expired_certificates: settings.disconnect_expired_certificates,
             private_monitoring: settings.private_monitoring,
             strict_topics: settings.strict_topics,
             silent_after: settings.silent_after.clone(),
@@ -71,6 +80,7 @@ impl From<&pb::Registry> for RegistrySettings {
         Self {
             mailbox_s: registry.mailbox_s,
             reject_expired_certificates: registry.reject_expired_certificates,
+            disconnect_expired_certificates: registry.disconnect_expired_certificates,
             private_monitoring: registry.private_monitoring,
             strict_topics: registry.strict_topics,
             silent_after: registry.silent_after.clone(),

@@ -321,6 +321,8 @@ fn ended(noun: &str, at: &str, end: End, subject: &str, node: &str) -> String {
             "Node {node} failed while the {noun} was connected to it. The {noun} was last seen at {at}."
         ),
         End::TokenExpired => cut_off("its token expired"),
+        End::CertificateExpired => cut_off("its certificate expired"),
+        End::CertificateRevoked => cut_off("its CA revoked its certificate"),
         End::Kicked => {
             format!("An administrator disconnected the {noun} at {at}, and it has not reconnected.")
         }
@@ -363,6 +365,7 @@ fn advice(end: End, permission: Permission) -> &'static str {
             "Check the client's network and that it acknowledges messages, or reduce the message rate."
         }
         End::NotStored => "Run `rookery status`: a disk may be full, or a quota exhausted.",
+        End::CertificateExpired | End::CertificateRevoked => "Give the client a new certificate.",
         End::TokenExpired => "Make the client get a new token before it reconnects.",
         End::NodeStopped | End::NodeLost | End::Kicked => {
             "Check that the client reconnects automatically, and that its server address reaches a running node."
@@ -476,6 +479,26 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
             "the certificate's signature algorithm is not supported for provisioning",
             "Register the certificate manually, or sign it with SHA-256 or SHA-384. ECDSA with SHA-512, and \
              RSA-PSS with a salt length other than the hash length, cannot be verified.",
+        ),
+        Refusal::CertificateRevoked => (
+            "the CA has revoked the certificate, or put it on hold",
+            "Issue a new certificate. To end a hold, release it at the CA, and store the new CRL with `rookery \
+             registry authority revoke`.",
+        ),
+        Refusal::CertificateUsage => (
+            "the CA is strict, and the certificate is not meant for a TLS client",
+            "Issue a certificate with the usages clientAuth and digitalSignature, and without unknown critical \
+             extensions. If you know who holds this one, register it with `rookery device certificate add`.",
+        ),
+        Refusal::AuthorityDates => (
+            "the CA is strict, and its own certificate has expired or is not yet valid",
+            "Replace the CA with its renewed certificate, or check the server's clock. Registered certificates keep \
+             working.",
+        ),
+        Refusal::CrlOutdated => (
+            "the CA's revocation list is outdated, so the CA provisions no certificates",
+            "Store a current CRL with `rookery registry authority revoke`. The device should then retry \
+             automatically. If the CA no longer publishes lists, a global admin can add --no-deadline.",
         ),
         Refusal::OtherMachine => (
             "a machine with a different serial number or SAN already has the name in the certificate",

@@ -80,9 +80,10 @@ fn certificates_are_listed_by_their_end() {
     let list = ["certificate", "list", "--registry-name", "plant"];
     let table = folder.run(&list);
     let rows = cells(&table);
-    assert_eq!(rows[0], ["OWNER", "SUBJECT", "ISSUER", "ENDS", "LAST USED", "FINGERPRINT"]);
+    assert_eq!(rows[0][..6], ["OWNER", "SUBJECT", "ISSUER", "ENDS", "LAST USED", "FINGERPRINT"]);
+    assert_eq!(rows[0][6..], ["SERIAL NUMBER", "REVOKED"]);
     assert_eq!(
-        rows[1],
+        rows[1][..6],
         ["device old", "CN=localhost", "CN=localhost", "2021-01-01 00:00:00", "", &ended.fingerprint()]
     );
     assert_eq!(rows[2][0], "device new");
@@ -90,7 +91,10 @@ fn certificates_are_listed_by_their_end() {
     assert_eq!((soon.as_array().unwrap().len(), field(&soon[0], "entity_name")), (1, "old".to_owned()));
 
     let table = folder.run(&["device", "certificate", "list", "--device-name", "old"]);
-    assert_eq!(cells(&table)[0], ["FINGERPRINT", "CREATED AT", "SUBJECT", "ISSUER", "ENDS", "LAST USED"]);
+    assert_eq!(
+        cells(&table)[0][..6],
+        ["FINGERPRINT", "CREATED AT", "SUBJECT", "ISSUER", "ENDS", "LAST USED"]
+    );
     assert_eq!(cells(&table)[1][4], "2021-01-01 00:00:00");
 }
 

@@ -142,6 +142,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="RookeryDeviceCertificatesExpire", registry="enforces"}', value: 1}
 
+  - name: an expiring CRL or strict CA fires one alert per registry
+    interval: 1m
+    input_series:
+      - {series: 'rookery_registry_crls_expiring{registry="list", instance="a"}', values: 1+0x10}
+      - {series: 'rookery_registry_crls_expiring{registry="list", instance="b"}', values: 1+0x10}
+      - {series: 'rookery_registry_crls_expiring{registry="ca", instance="a"}', values: 0+0x10}
+      - {series: 'rookery_registry_authorities_expiring{registry="list", instance="a"}', values: 0+0x10}
+      - {series: 'rookery_registry_authorities_expiring{registry="ca", instance="a"}', values: 1+0x10}
+    promql_expr_test:
+      - expr: count by (alertname, registry) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="RookeryCrlExpires", registry="list"}', value: 1}
+          - {labels: '{alertname="RookeryStrictCaExpires", registry="ca"}', value: 1}
+
   - name: output alerts have the name that the CLI accepts, even if the affected node is gone
     interval: 1m
     input_series:

@@ -40,6 +40,7 @@ class Certificate:
     """Without an `issuer` it signs itself. `begins` and `ends` are days from today.
 
     `subject` replaces the one that is made from `name`. `signing` has arguments of `CertificateBuilder.sign`.
+    `extensions` are pairs of an extension and whether it is critical.
     """
 
     def __init__(
@@ -55,6 +56,8 @@ class Certificate:
         ends=365,
         subject=None,
         alternative_names=(),
+        extensions=(),
+        serial_number=None,
         key=None,
         **signing,
     ):
@@ -64,14 +67,15 @@ class Certificate:
         self.subject = x509.Name([x509.NameAttribute(kind, value) for kind, value in parts if value])
         if subject is not None:
             self.subject = subject
-        draft = x509.CertificateBuilder(
-            issuer.subject, self.subject, self.key.public_key(), x509.random_serial_number()
-        )
+        self.serial_number = serial_number or x509.random_serial_number()
+        draft = x509.CertificateBuilder(issuer.subject, self.subject, self.key.public_key(), self.serial_number)
         draft = draft.not_valid_before(day(begins)).not_valid_after(day(ends))
         if version == 3:
             draft = draft.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
         if alternative_names:
             draft = draft.add_extension(x509.SubjectAlternativeName(alternative_names), critical=False)
+        for extension, is_critical in extensions:
+            draft = draft.add_extension(extension, is_critical)
         signed = draft.sign(issuer.key, **{"algorithm": hashes.SHA256()} | signing)
         der = signed.public_bytes(serialization.Encoding.DER) if version == 3 else as_version_1(signed, issuer.key)
         self.pem, self.fingerprint = ssl.DER_cert_to_PEM_cert(der), hashlib.sha1(der).hexdigest()
@@ -83,6 +87,18 @@ class Certificate:
 
     def issue(self, name, **options):
         return Certificate(self.stage, name, self, **options)
+
+    def crl(self, *revoked, held=(), begins=-1, ends=30):
+        """The PEM file of a list that this CA signs. An entry is a certificate or a serial number."""
+        hold = x509.Extension(x509.CRLReason.oid, False, x509.CRLReason(x509.ReasonFlags.certificate_hold))
+        entries = [
+            x509.RevokedCertificateBuilder(getattr(it, "serial_number", it), day(begins), extensions).build()
+            for listed, extensions in ((revoked, []), (held, [hold]))
+            for it in listed
+        ]
+        draft = x509.CertificateRevocationListBuilder(self.subject, day(begins), day(ends), [], entries)
+        text = draft.sign(self.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+        return self.stage.file(f"list-{next(self.stage.numbers)}.crl", text)
 
     def __repr__(self):
         return f"the certificate of {self.name}"

@@ -276,6 +276,27 @@ cases!(registered_certificates {
     chain_without_one_leaf,
 });
 
+cases!(revocation {
+    on_every_node_and_in_every_registry,
+    old_lists_and_holds,
+    two_cas_with_one_subject,
+    only_a_global_admin_undoes_a_revocation,
+    an_outdated_list_locks_out_no_registered_device,
+    rejected_files_store_nothing,
+    a_large_list,
+    before_format_10,
+});
+
+cases!(revocation_tools { openssl, easy_rsa, cfssl, a_strict_ca_admits_what_mosquitto_admits });
+
+cases!(certificate_checks {
+    a_rejected_certificate_replaces_nothing,
+    warnings_about_the_ca,
+    in_fleet_files,
+    the_previous_cli_keeps_both_settings,
+    connections_close_at_expiry,
+});
+
 cases!(factories {
     name_fields_and_patterns,
     invalid_and_changed_rules,

@@ -55,6 +55,7 @@ TOOLS = {
     "browser": Tool({"chromium": "chromium", "chromium-driver": "chromedriver"}),
     "c++": Tool({"g++": "c++"}),
     "cargo-deny": Tool(),
+    "certificate-authorities": Tool({"easy-rsa": "/usr/share/easy-rsa/easyrsa", "golang-cfssl": "cfssl"}),
     "clickhouse": Tool({"clickhouse-server": "clickhouse-server"}),
     "clippy": Tool(),
     "containers": Tool(

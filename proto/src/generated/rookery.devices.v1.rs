@@ -49,6 +49,13 @@ pub struct CertificateSummary {
     /// Whether just-in-time provisioning added the certificate.
     #[prost(bool, tag = "9")]
     pub onboarded: bool,
+    /// In hexadecimal, as OpenSSL prints it. Empty if only the certificate's digest is stored.
+    #[prost(string, tag = "10")]
+    pub serial_number: ::prost::alloc::string::String,
+    /// Whether a CRL of the certificate's CA has revoked the certificate or put it on hold. Always false if only the
+    /// certificate's digest is stored, although its client is rejected.
+    #[prost(bool, tag = "11")]
+    pub revoked: bool,
 }
 impl ::prost::Name for CertificateSummary {
     const NAME: &'static str = "CertificateSummary";
@@ -481,6 +488,14 @@ pub struct Authority {
     pub name_pattern: ::prost::alloc::string::String,
     #[prost(bool, tag = "122")]
     pub renew_registered: bool,
+    #[prost(bool, tag = "123")]
+    pub strict: bool,
+    /// Absent if no CRL is stored for the CA's key.
+    #[prost(message, optional, tag = "124")]
+    pub revocations: ::core::option::Option<RevocationSummary>,
+    /// Problems with the CA certificate or its CRLs, in English.
+    #[prost(string, repeated, tag = "125")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Authority {
     const NAME: &'static str = "Authority";
@@ -490,6 +505,33 @@ impl ::prost::Name for Authority {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.Authority".into()
+    }
+}
+/// What the CRLs of a CA have stored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevocationSummary {
+    /// The number of permanently revoked serial numbers.
+    #[prost(uint32, tag = "1")]
+    pub revoked_count: u32,
+    /// The number of serial numbers with the reason `certificateHold`.
+    #[prost(uint32, tag = "2")]
+    pub held_count: u32,
+    /// The earliest `nextUpdate` among the distribution points. After it, the CA provisions no certificates. Absent if no
+    /// list has a deadline.
+    #[prost(message, optional, tag = "3")]
+    pub next_update_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Whether `next_update_time` has passed.
+    #[prost(bool, tag = "4")]
+    pub outdated: bool,
+}
+impl ::prost::Name for RevocationSummary {
+    const NAME: &'static str = "RevocationSummary";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RevocationSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RevocationSummary".into()
     }
 }
 /// The CA to add.
@@ -525,6 +567,13 @@ pub struct AddAuthorityRequest {
     /// CA must have signed both, and both must yield the device's name. Needs data format 7.
     #[prost(bool, tag = "122")]
     pub renew_registered: bool,
+    /// Whether to provision only certificates that are meant for TLS clients, and only while the CA certificate is valid.
+    /// Registered certificates are not checked. Needs data format 10.
+    #[prost(bool, tag = "123")]
+    pub strict: bool,
+    /// CRLs to store with the CA, as in `RevokeCertificatesRequest`. If they are rejected, the CA is not added.
+    #[prost(bytes = "bytes", tag = "124")]
+    pub crl: ::prost::bytes::Bytes,
 }
 impl ::prost::Name for AddAuthorityRequest {
     const NAME: &'static str = "AddAuthorityRequest";
@@ -605,6 +654,91 @@ impl ::prost::Name for UnblockRequest {
         "type.googleapis.com/rookery.devices.v1.UnblockRequest".into()
     }
 }
+/// The CRLs to store.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeCertificatesRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    /// The name of the CA that has signed the lists.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// One or more complete CRLs, in PEM or DER format.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub crl: ::prost::bytes::Bytes,
+    /// Reports the changes without making them.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+    /// Keeps provisioning after the `nextUpdate` of these lists, and of stored lists that are already outdated. Requires
+    /// the global ADMIN role.
+    #[prost(bool, tag = "5")]
+    pub no_deadline: bool,
+}
+impl ::prost::Name for RevokeCertificatesRequest {
+    const NAME: &'static str = "RevokeCertificatesRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RevokeCertificatesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RevokeCertificatesRequest".into()
+    }
+}
+/// What the CRLs have changed, or would change in a dry run.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevokeCertificatesResponse {
+    /// The number of serial numbers that were not revoked before.
+    #[prost(uint32, tag = "1")]
+    pub new_revocations: u32,
+    /// The number of serial numbers that were put on hold.
+    #[prost(uint32, tag = "2")]
+    pub new_holds: u32,
+    /// The number of serial numbers that were on hold, and are accepted again.
+    #[prost(uint32, tag = "3")]
+    pub released_holds: u32,
+    /// The number of devices with a registered certificate that is newly rejected. Counts only what the caller may read.
+    #[prost(uint32, tag = "4")]
+    pub affected_devices: u32,
+    /// The same number for registries and brokers.
+    #[prost(uint32, tag = "5")]
+    pub affected_backends: u32,
+    /// Up to 100 of the newly rejected certificates.
+    #[prost(message, repeated, tag = "6")]
+    pub affected_certificates: ::prost::alloc::vec::Vec<CertificateSummary>,
+    /// The CA's revocations after the change.
+    #[prost(message, optional, tag = "7")]
+    pub revocations: ::core::option::Option<RevocationSummary>,
+    /// Problems that did not prevent the change, in English.
+    #[prost(string, repeated, tag = "8")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for RevokeCertificatesResponse {
+    const NAME: &'static str = "RevokeCertificatesResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RevokeCertificatesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RevokeCertificatesResponse".into()
+    }
+}
+/// Names the CA.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearRevocationsRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ClearRevocationsRequest {
+    const NAME: &'static str = "ClearRevocationsRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ClearRevocationsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ClearRevocationsRequest".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "clients")]
 pub mod authority_service_client {
@@ -617,8 +751,8 @@ pub mod authority_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` requires the global ADMIN role, `List`
-    /// requires VIEWER, and the other methods require EDITOR.
+    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` and `ClearRevocations` require the
+    /// global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
     #[derive(Debug, Clone)]
     pub struct AuthorityServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -746,7 +880,7 @@ pub mod authority_service_client {
                 .insert(GrpcMethod::new("rookery.devices.v1.AuthorityService", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a CA, which stops provisioning through it. Existing devices remain.
+        /// Removes a CA, which stops provisioning through it. Existing devices and the CA's revocations remain.
         pub async fn remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveAuthorityRequest>,
@@ -795,6 +929,62 @@ pub mod authority_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Stores certificate revocation lists (CRLs) that the CA has signed. The listed certificates are rejected in every
+        /// registry and broker, and their connections close. Revocations accumulate, so the order of the lists does not
+        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA. Needs data format 10.
+        pub async fn revoke(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RevokeCertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.AuthorityService/Revoke",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.devices.v1.AuthorityService", "Revoke"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes everything that the CA's CRLs have stored, so that the listed certificates are accepted again.
+        pub async fn clear_revocations(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClearRevocationsRequest>,
+        ) -> std::result::Result<tonic::Response<()>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.AuthorityService/ClearRevocations",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "rookery.devices.v1.AuthorityService",
+                        "ClearRevocations",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod authority_service_server {
@@ -827,8 +1017,22 @@ pub mod authority_service_server {
     fn unblock_codec() -> crate::server::UnaryCodec<super::UnblockRequest, ()> {
         crate::server::UnaryCodec::new()
     }
-    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` requires the global ADMIN role, `List`
-    /// requires VIEWER, and the other methods require EDITOR.
+    #[inline(never)]
+    fn revoke_codec() -> crate::server::UnaryCodec<
+        super::RevokeCertificatesRequest,
+        super::RevokeCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn clear_revocations_codec() -> crate::server::UnaryCodec<
+        super::ClearRevocationsRequest,
+        (),
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` and `ClearRevocations` require the
+    /// global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
     pub trait AuthorityService: Send + Sync + 'static {
         /// Adds a CA that directly signs device certificates. A CA key can belong to only one registry.
         fn add(
@@ -842,7 +1046,7 @@ pub mod authority_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListAuthoritiesResponse>, Status>,
         > + Send;
-        /// Removes a CA, which stops provisioning through it. Existing devices remain.
+        /// Removes a CA, which stops provisioning through it. Existing devices and the CA's revocations remain.
         fn remove(
             &self,
             request: Request<super::RemoveAuthorityRequest>,
@@ -852,6 +1056,20 @@ pub mod authority_service_server {
         fn unblock(
             &self,
             request: Request<super::UnblockRequest>,
+        ) -> impl Future<Output = Result<Response<()>, Status>> + Send;
+        /// Stores certificate revocation lists (CRLs) that the CA has signed. The listed certificates are rejected in every
+        /// registry and broker, and their connections close. Revocations accumulate, so the order of the lists does not
+        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA. Needs data format 10.
+        fn revoke(
+            &self,
+            request: Request<super::RevokeCertificatesRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::RevokeCertificatesResponse>, Status>,
+        > + Send;
+        /// Deletes everything that the CA's CRLs have stored, so that the listed certificates are accepted again.
+        fn clear_revocations(
+            &self,
+            request: Request<super::ClearRevocationsRequest>,
         ) -> impl Future<Output = Result<Response<()>, Status>> + Send;
     }
     pub struct AuthorityServiceServer<T> {
@@ -924,6 +1142,18 @@ pub mod authority_service_server {
                     call.unary(
                         unblock_codec(),
                         |it, request| async move { it.unblock(request).await },
+                    )
+                }
+                "/rookery.devices.v1.AuthorityService/Revoke" => {
+                    call.unary(
+                        revoke_codec(),
+                        |it, request| async move { it.revoke(request).await },
+                    )
+                }
+                "/rookery.devices.v1.AuthorityService/ClearRevocations" => {
+                    call.unary(
+                        clear_revocations_codec(),
+                        |it, request| async move { it.clear_revocations(request).await },
                     )
                 }
                 _ => unknown_method(),

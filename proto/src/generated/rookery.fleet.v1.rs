@@ -531,6 +531,10 @@ pub struct Settings {
     /// affected.
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    /// Registries only. Whether to close a connection when its client certificate expires. Off by default. Applies to
+    /// clients that connect after the change. Needs `reject_expired_certificates`, and data format 10.
+    #[prost(bool, optional, tag = "121")]
+    pub disconnect_expired_certificates: ::core::option::Option<bool>,
     /// Registries only. Whether a device can read only its own `$monitoring` topic, rather than those of all devices in
     /// the registry. Off by default. A change also applies to open subscriptions.
     #[prost(bool, optional, tag = "250")]
@@ -1040,6 +1044,8 @@ pub struct Registry {
     pub mailbox_s: ::core::option::Option<u32>,
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "121")]
+    pub disconnect_expired_certificates: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "250")]
     pub private_monitoring: ::core::option::Option<bool>,
     /// Must be true if `rules` has a pattern that would otherwise name built-in topics, such as `devices/{id}/events`.
@@ -1054,6 +1060,10 @@ pub struct Registry {
     /// The complete list of provisioning CAs. Adding or changing a CA requires the global ADMIN role.
     #[prost(message, optional, tag = "21")]
     pub authorities: ::core::option::Option<AuthorityList>,
+    /// Set by an export if CRLs are stored for one of the registry's CAs, or were stored in its folder. An export does not
+    /// contain them. `Apply` ignores this field.
+    #[prost(bool, tag = "122")]
+    pub omits_revocations: bool,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -1096,6 +1106,9 @@ pub mod authority_list {
         /// If absent, a stored CA with the same key keeps its setting.
         #[prost(bool, optional, tag = "122")]
         pub renew_registered: ::core::option::Option<bool>,
+        /// If absent, a stored CA with the same key keeps its setting.
+        #[prost(bool, optional, tag = "123")]
+        pub strict: ::core::option::Option<bool>,
     }
     impl ::prost::Name for Entry {
         const NAME: &'static str = "Entry";
@@ -3058,8 +3071,8 @@ impl ::prost::Name for ListWarningsResponse {
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
     /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `devices_silent`,
-    /// `silence_unchecked`, `certificates_expiring`, `issuer_unreachable` or `authenticator_unreachable`. Later releases
-    /// may add kinds.
+    /// `silence_unchecked`, `certificates_expiring`, `crl_expiring`, `authority_expiring`, `issuer_unreachable` or
+    /// `authenticator_unreachable`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

@@ -162,6 +162,9 @@ pub struct SessionSettings {
     /// From format 4 on.
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
+    /// From format 10 on.
+    #[prost(bool, optional, tag = "121")]
+    pub disconnect_expired_certificates: ::core::option::Option<bool>,
     /// From format 6 on.
     #[prost(bool, optional, tag = "250")]
     pub private_monitoring: ::core::option::Option<bool>,
@@ -1342,6 +1345,9 @@ pub struct Authority {
     /// From format 7 on. In a put, absent keeps the stored setting and false turns it off. A stored CA never has false.
     #[prost(bool, optional, tag = "122")]
     pub renew_registered: ::core::option::Option<bool>,
+    /// From format 10 on. Absent and false have the same meaning as in `renew_registered`.
+    #[prost(bool, optional, tag = "123")]
+    pub strict: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Authority {
     const NAME: &'static str = "Authority";
@@ -1400,6 +1406,9 @@ pub struct Applicant {
     /// The certificate to renew, if it was not provisioned. From format 7 on.
     #[prost(message, optional, tag = "271")]
     pub registered: ::core::option::Option<RegisteredCertificate>,
+    /// The certificate's serial number, without leading zeros. From format 10 on.
+    #[prost(bytes = "bytes", optional, tag = "272")]
+    pub serial_number: ::core::option::Option<::prost::bytes::Bytes>,
 }
 impl ::prost::Name for Applicant {
     const NAME: &'static str = "Applicant";
@@ -2414,6 +2423,154 @@ impl ::prost::Name for ResourceQuota {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.ResourceQuota".into()
+    }
+}
+/// A CA that has signed CRLs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrlIssuer {
+    /// The SHA-256 of the CA's public key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key_digest: ::prost::bytes::Bytes,
+    /// The CA certificate, in PEM format.
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
+    /// A prefix of the digest of each normalized subject that the key has had.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The registry and folder whose usage includes the revocations.
+    #[prost(string, tag = "4")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub folder_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CrlIssuer {
+    const NAME: &'static str = "CrlIssuer";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.CrlIssuer".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.CrlIssuer".into()
+    }
+}
+/// The dates of the latest CRL of a distribution point, in seconds since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CrlValidity {
+    #[prost(int64, tag = "1")]
+    pub this_update_s: i64,
+    #[prost(int64, optional, tag = "2")]
+    pub next_update_s: ::core::option::Option<i64>,
+    /// Whether provisioning stops after `next_update_s`.
+    #[prost(bool, tag = "3")]
+    pub has_deadline: bool,
+}
+impl ::prost::Name for CrlValidity {
+    const NAME: &'static str = "CrlValidity";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.CrlValidity".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.CrlValidity".into()
+    }
+}
+/// One change to a CA's revocations. Serial numbers have no leading zeros.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevocationEdit {
+    /// A prefix of the digest of the CRL's issuing distribution point. Empty with `revoke`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub distribution_point: ::prost::bytes::Bytes,
+    #[prost(oneof = "revocation_edit::Edit", tags = "2, 3, 4, 5")]
+    pub edit: ::core::option::Option<revocation_edit::Edit>,
+}
+/// Nested message and enum types in `RevocationEdit`.
+pub mod revocation_edit {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Edit {
+        #[prost(bytes, tag = "2")]
+        Revoke(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "3")]
+        Hold(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "4")]
+        Release(::prost::bytes::Bytes),
+        #[prost(message, tag = "5")]
+        Validity(super::CrlValidity),
+    }
+}
+impl ::prost::Name for RevocationEdit {
+    const NAME: &'static str = "RevocationEdit";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RevocationEdit".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RevocationEdit".into()
+    }
+}
+/// Some changes to a CA's revocations. In a snapshot, a part of the revocations.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevocationBatch {
+    #[prost(message, optional, tag = "1")]
+    pub issuer: ::core::option::Option<CrlIssuer>,
+    /// The revision of the CA's revocations after these changes.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub edits: ::prost::alloc::vec::Vec<RevocationEdit>,
+}
+impl ::prost::Name for RevocationBatch {
+    const NAME: &'static str = "RevocationBatch";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RevocationBatch".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RevocationBatch".into()
+    }
+}
+/// A change to the revocations of a CA.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevocationChange {
+    #[prost(oneof = "revocation_change::Step", tags = "1, 2")]
+    pub step: ::core::option::Option<revocation_change::Step>,
+}
+/// Nested message and enum types in `RevocationChange`.
+pub mod revocation_change {
+    /// Stores a batch, and optionally adds the CA to the batch's registry.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Store {
+        #[prost(message, optional, tag = "1")]
+        pub batch: ::core::option::Option<super::RevocationBatch>,
+        #[prost(message, optional, tag = "2")]
+        pub new_authority: ::core::option::Option<super::Authority>,
+    }
+    impl ::prost::Name for Store {
+        const NAME: &'static str = "Store";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RevocationChange.Store".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RevocationChange.Store".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "1")]
+        Store(Store),
+        /// The key digest of the CA whose revocations are deleted.
+        #[prost(bytes, tag = "2")]
+        Clear(::prost::bytes::Bytes),
+    }
+}
+impl ::prost::Name for RevocationChange {
+    const NAME: &'static str = "RevocationChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.RevocationChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.RevocationChange".into()
     }
 }
 /// A rollout without its records.
@@ -3527,7 +3684,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3620,6 +3777,9 @@ pub mod command {
         /// From format 9 on.
         #[prost(message, tag = "241")]
         DiscardOperations(super::OperationIds),
+        /// From format 10 on.
+        #[prost(message, tag = "260")]
+        ChangeRevocations(super::RevocationChange),
     }
 }
 impl ::prost::Name for Command {
@@ -5704,7 +5864,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 170, 180, 211, 212, 213, 221"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 251, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -5821,6 +5981,9 @@ pub mod snapshot_item {
         /// From format 9 on.
         #[prost(message, tag = "241")]
         RestorableCertificate(super::RestorableCertificate),
+        /// From format 10 on.
+        #[prost(message, tag = "251")]
+        Revocations(super::RevocationBatch),
         /// From format 5 on.
         #[prost(message, tag = "170")]
         Pause(super::Pause),

@@ -6,8 +6,10 @@ use rookery_engine::domain::credential::Certificate;
 use rookery_engine::domain::device_naming::{NameField, NamingRule, check_pattern};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::name::check_name;
+use rookery_engine::domain::revocation::Revocations;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::verify::authority::{CertificateFacts, digests};
+use rookery_engine::verify::usage::IgnoredRestrictions;
 use rookery_proto::rookery::devices::v1 as pb;
 use rookery_proto::rookery::fleet::v1::authority_list::Entry;
 
@@ -46,6 +48,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
             _ => return Err(FieldViolation::new("admit", "must be listed or any")),
         },
         renew_registered: entry.renew_registered,
+        strict: entry.strict,
         naming: NamingRule { field, pattern: entry.name_pattern.as_str().into() },
         labels: labels(&entry.labels)?,
         per_minute: Some(entry.per_minute).filter(|it| *it > 0).unwrap_or(PER_MINUTE_DEFAULT),
@@ -64,15 +67,28 @@ pub fn entry_to_pb(authority: &Authority) -> Entry {
         name_from: authority.naming.field.unless_default().to_owned(),
         name_pattern: authority.naming.pattern.to_string(),
         renew_registered: authority.renew_registered,
+        strict: authority.strict,
     }
 }
 
 /// Converts a CA for an API response.
-pub fn authority_to_pb(registry: &RegistryId, authority: &Authority) -> pb::Authority {
+pub fn authority_to_pb(
+    registry: &RegistryId,
+    authority: &Authority,
+    revocations: Option<&Revocations>,
+    now: Timestamp,
+) -> pb::Authority {
+    let now_s = now.seconds().cast_signed();
     let Entry { name, certificate, admit, labels, per_minute, name_pattern, .. } = entry_to_pb(authority);
+    let facts = CertificateFacts::of_pem(&certificate);
+    let of_dates = facts.as_ref().and_then(|facts| date_warning(authority, facts, now_s));
+    let of_lists = revocations.and_then(|it| outdated_warning(it, now_s));
     pb::Authority {
         registry_id: registry.to_string(),
-        details: CertificateFacts::of_pem(&certificate).map(details),
+        warnings: of_dates.into_iter().chain(restriction_warnings(&certificate)).chain(of_lists).collect(),
+        details: facts.map(details),
+        strict: authority.is_strict(),
+        revocations: revocations.map(|it| revocation_summary(it, now_s)),
         name,
         certificate,
         admit,
@@ -86,10 +102,64 @@ pub fn authority_to_pb(registry: &RegistryId, authority: &Authority) -> pb::Auth
     }
 }
 
+fn date_warning(authority: &Authority, facts: &CertificateFacts, now_s: i64) -> Option<String> {
+    let problem = match facts.is_valid_at(now_s) {
+        true => return None,
+        false if now_s < facts.not_before_s => {
+            format!("is not valid until {}", time_text(facts.not_before_s))
+        }
+        false => format!("expired at {}", time_text(facts.not_after_s)),
+    };
+    let effect = match authority.is_strict() {
+        true => "so this strict CA provisions no certificates",
+        false => "but the CA provisions certificates anyway, because it is not strict",
+    };
+    Some(format!("the CA certificate {problem}, {effect}"))
+}
+
+fn restriction_warnings(certificate: &str) -> impl Iterator<Item = String> + use<> {
+    let IgnoredRestrictions { has_name_constraints, excludes_clients } =
+        IgnoredRestrictions::of_pem(certificate);
+    let warnings = [
+        (
+            has_name_constraints,
+            "the CA has name constraints, which are not enforced; use name_pattern to restrict names",
+        ),
+        (excludes_clients, "the CA's own extended key usage lacks clientAuth, which is not enforced"),
+    ];
+    warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned())
+}
+
+/// The warning for a CA whose CRL is past its `nextUpdate`.
+pub fn outdated_warning(revocations: &Revocations, now_s: i64) -> Option<String> {
+    let deadline = time_text(revocations.deadline_s().filter(|_| revocations.is_outdated(now_s))?);
+    Some(format!(
+        "the nextUpdate of a CRL passed at {deadline}, so the CA provisions no certificates until a newer list is \
+         stored; registered certificates keep working"
+    ))
+}
+
+/// Converts what the CRLs of a CA have stored.
+pub fn revocation_summary(revocations: &Revocations, now_s: i64) -> pb::RevocationSummary {
+    pb::RevocationSummary {
+        revoked_count: u32::try_from(revocations.revoked_count()).unwrap_or(u32::MAX),
+        held_count: u32::try_from(revocations.held_count()).unwrap_or(u32::MAX),
+        next_update_time: revocations.deadline_s().map(time),
+        outdated: revocations.is_outdated(now_s),
+    }
+}
+
+/// A time from a certificate or CRL, in RFC 3339 format.
+pub fn time_text(seconds: i64) -> String {
+    time(seconds).to_string()
+}
+
+fn time(seconds: i64) -> prost_types::Timestamp {
+    prost_types::Timestamp { seconds: seconds.clamp(SECONDS.0, SECONDS.1), nanos: 0 }
+}
+
 /// Converts a certificate's subject, issuer and validity period.
 pub fn details(facts: CertificateFacts) -> pb::CertificateDetails {
-    let time =
-        |seconds: i64| prost_types::Timestamp { seconds: seconds.clamp(SECONDS.0, SECONDS.1), nanos: 0 };
     pb::CertificateDetails {
         subject: facts.subject,
         issuer: facts.issuer,

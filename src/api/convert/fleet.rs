@@ -122,6 +122,7 @@ impl Context {
             sessions: SpaceSettingsPatch {
                 mailbox_s: mailbox(registry.mailbox_s)?,
                 reject_expired_certificates: registry.reject_expired_certificates,
+                disconnect_expired_certificates: registry.disconnect_expired_certificates,
                 private_monitoring: registry.private_monitoring,
                 strict_topics: registry.strict_topics,
                 silent_after: silent_after(registry.silent_after.as_deref())?,
@@ -324,6 +325,7 @@ pub fn registry_to_pb(
     registry: &Registry,
     rules: &[Rule],
     authorities: &[Authority],
+    omits_revocations: bool,
     credentials: Credentials,
 ) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
@@ -344,6 +346,12 @@ pub fn registry_to_pb(
         backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: registry.attributes.sessions.reject_expired_certificates.then_some(true),
+        disconnect_expired_certificates: registry
+            .attributes
+            .sessions
+            .disconnect_expired_certificates
+            .then_some(true),
+        omits_revocations,
         private_monitoring: registry.attributes.sessions.topics.private_monitoring.then_some(true),
         strict_topics: registry.attributes.sessions.topics.strict_topics.then_some(true),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),

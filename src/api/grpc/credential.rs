@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_engine::actors::revoking_issuer::revoking_issuer;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
     AttributesPatch, Catalog, CertificateFilter, CertificatePosition, Change, PageRequest, UpdateDevice,
@@ -11,6 +12,7 @@ use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::store::Feature;
 use rookery_engine::verify::authority::CertificateFacts;
+use rookery_engine::verify::crl::PresentedCertificate;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
 use tonic::{Request, Response, Status};
 
@@ -79,7 +81,16 @@ impl CertificateCursor {
     }
 }
 
-fn summary(catalog: &Catalog, owner: &Principal, certificate: &Certificate) -> pb::CertificateSummary {
+/// May verify a signature.
+pub(super) fn summary(
+    catalog: &Catalog,
+    owner: &Principal,
+    certificate: &Certificate,
+) -> pb::CertificateSummary {
+    let (text, table) = (&certificate.certificate_data, catalog.revocations());
+    let facts = CertificateFacts::of_pem(text);
+    let is_revoked =
+        || PresentedCertificate::of_pem(text).is_some_and(|it| revoking_issuer(table, &it).is_some());
     let provisioned = owner.device().and_then(|device| catalog.provisioned(device));
     pb::CertificateSummary {
         fingerprint: certificate.fingerprint.to_string(),
@@ -87,7 +98,9 @@ fn summary(catalog: &Catalog, owner: &Principal, certificate: &Certificate) -> p
         entity_name: catalog.name_of(owner).to_owned(),
         entity_type: entity_type(owner).to_owned(),
         space_id: owner.space().as_str().to_owned(),
-        details: CertificateFacts::of_pem(&certificate.certificate_data).map(details),
+        serial_number: facts.as_ref().map(CertificateFacts::serial_number_text).unwrap_or_default(),
+        revoked: !table.is_empty() && is_revoked(),
+        details: facts.map(details),
         created_time: Some(timestamp(certificate.created_at)),
         last_used_time: certificate.last_used_at.map(timestamp),
         onboarded: provisioned.is_some_and(|it| it.certificate == certificate.digest),

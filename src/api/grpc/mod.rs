@@ -7,7 +7,7 @@
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`],
-//!   [`rollout`];
+//!   [`rollout`], [`revocation_report`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
 //!   [`client_trace`].
@@ -46,6 +46,7 @@ pub mod queue;
 pub mod registry;
 pub mod registry_data;
 pub mod retained;
+mod revocation_report;
 pub mod rollout;
 pub mod rule;
 pub mod session;

@@ -36,6 +36,8 @@ impl SettingsApi {
                 backend_queue: Some(limits_to_pb(sessions.backend_queue)),
                 mailbox_s: is_registry.then_some(sessions.mailbox_s),
                 reject_expired_certificates: is_registry.then_some(sessions.reject_expired_certificates),
+                disconnect_expired_certificates: is_registry
+                    .then_some(sessions.disconnect_expired_certificates),
                 private_monitoring: is_registry.then_some(sessions.topics.private_monitoring),
                 strict_topics: is_registry.then_some(sessions.topics.strict_topics),
                 silent_after: is_registry.then(|| sessions.silent_after.to_string()),
@@ -77,6 +79,7 @@ impl SettingsService for SettingsApi {
         let sessions = SpaceSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
+            disconnect_expired_certificates: request.disconnect_expired_certificates,
             private_monitoring: request.private_monitoring,
             strict_topics: request.strict_topics,
             silent_after: silent_after(request.silent_after.as_deref()).map_err(ApiError::from)?,

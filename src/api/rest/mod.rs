@@ -38,8 +38,8 @@ use tower::{Layer, Service};
 use self::routes::{ROUTES, RouteMatch};
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::{collect, convert};
-use super::device_csv;
 use super::error::ApiError;
+use super::{crl, device_csv};
 
 /// An extension of a request that tells an outer layer when the handler has responded, and only the conversion is left.
 #[derive(Debug, Clone, Default)]
@@ -149,6 +149,7 @@ where
     let query = parts.uri.query().unwrap_or_default().to_owned();
     let bytes_max = match route.path.path() {
         device_csv::PARSE_PATH => device_csv::REQUEST_BYTES_MAX,
+        path if crl::METHODS.contains(&path) => bytes_max.max(crl::JSON_BYTES_MAX),
         path if needs_token(path) => bytes_max,
         _ => ANONYMOUS_REQUEST_BYTES_MAX,
     };

@@ -20,6 +20,8 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::MEMORY_PRESSURE,
     &WarningKind::LIMIT_REACHED,
     &WarningKind::CERTIFICATES_EXPIRING,
+    &WarningKind::CRL_EXPIRING,
+    &WarningKind::AUTHORITY_EXPIRING,
     &WarningKind::QUOTA_NEARLY_FULL,
     &WarningKind::RENAME_REFUSED,
     &WarningKind::DUPLICATE_NODE_NAME,
@@ -62,6 +64,32 @@ impl WarningKind {
         russian: [
             "Истекающие сертификаты устройств",
             "Выполните `rookery device find --where certificate_expiring`. Если certificate_expires_in_s мало, выпустите новый сертификат, иначе установите уже выпущенный.",
+        ],
+    };
+
+    /// A CRL of a registry's CA is outdated, or in the last tenth of its validity.
+    pub const CRL_EXPIRING: Self = Self {
+        code: "crl_expiring",
+        english: [
+            "Expiring revocation list",
+            "Store a current CRL with `rookery registry authority revoke`. With an outdated list, the CA provisions no certificates.",
+        ],
+        russian: [
+            "Истекающий список отзыва",
+            "Загрузите актуальный CRL командой `rookery registry authority revoke`. С устаревшим списком УЦ не регистрирует новые сертификаты.",
+        ],
+    };
+
+    /// The certificate of a strict CA expires soon or has expired.
+    pub const AUTHORITY_EXPIRING: Self = Self {
+        code: "authority_expiring",
+        english: [
+            "Expiring strict CA",
+            "Add the renewed CA certificate, or remove the CA. An expired strict CA provisions no certificates.",
+        ],
+        russian: [
+            "Истекающий строгий УЦ",
+            "Добавьте обновлённый сертификат УЦ или удалите УЦ. Истёкший строгий УЦ не регистрирует новые сертификаты.",
         ],
     };
 

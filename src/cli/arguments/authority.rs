@@ -24,7 +24,19 @@ pub enum AuthorityCommand {
         #[command(flatten)]
         owner: RegistryOwner,
     },
-    /// Remove a CA. Devices that are already provisioned keep working
+    /// Store a CA's certificate revocation list (CRL), and disconnect the listed certificates
+    #[command(after_help = "Example:\n  \
+        rookery registry authority revoke factory --registry-name plant-7 --crl-file factory.crl\n\n\
+        Rookery fetches no lists, so run this again before the list's nextUpdate.")]
+    Revoke(RevokeArguments),
+    /// Delete all revocations of a CA, so that its certificates can connect again. Requires the global admin role
+    ClearRevocations {
+        /// CA name
+        name: String,
+        #[command(flatten)]
+        owner: ParentRegistry,
+    },
+    /// Remove a CA. Devices that are already provisioned keep working, and revocations stay in force
     #[command(alias = "delete")]
     Remove {
         /// CA name
@@ -57,10 +69,35 @@ pub struct NewAuthority {
     /// Also renew certificates that were registered manually or imported, if this CA signed them for the same name
     #[arg(long)]
     pub renew_registered: bool,
+    /// Provision only certificates that are meant for TLS clients, and only while the CA certificate is valid
+    #[arg(long)]
+    pub strict: bool,
+    /// The CA's certificate revocation list (PEM or DER), to store with the CA; `-` reads standard input
+    #[arg(long, value_name = "PATH")]
+    pub crl_file: Option<PathBuf>,
     /// Labels for the devices that provisioning creates
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,
     /// Maximum number of devices to provision per minute [default: 6000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub per_minute: Option<u32>,
+}
+
+/// Arguments of `registry authority revoke`.
+#[derive(Args, Clone, Debug)]
+pub struct RevokeArguments {
+    /// CA name
+    pub name: String,
+    #[command(flatten)]
+    pub owner: ParentRegistry,
+    /// One or more lists that the CA has signed (PEM or DER, up to 3 MiB); `-` reads standard input
+    #[arg(long, value_name = "PATH")]
+    pub crl_file: PathBuf,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Keep provisioning after the list's nextUpdate, for a CA that has stopped publishing. Requires the global admin
+    /// role
+    #[arg(long)]
+    pub no_deadline: bool,
 }

@@ -86,6 +86,10 @@ pub struct CreateRegistryArguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(conflicts_with = "no_wait")]
     pub reject_expired_certificates: Option<bool>,
+    /// Close a connection when its client certificate expires. Needs --reject-expired-certificates
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(conflicts_with = "no_wait")]
+    pub disconnect_expired_certificates: Option<bool>,
     #[command(flatten)]
     pub topics: TopicArguments,
     /// Report a device as silent after it has published nothing for this long, such as 2h, or by label, such as
@@ -106,6 +110,9 @@ pub struct UpdateRegistryArguments {
     /// Reject connections with an expired client certificate. New registries accept them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub reject_expired_certificates: Option<bool>,
+    /// Close a connection when its client certificate expires. Needs --reject-expired-certificates
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub disconnect_expired_certificates: Option<bool>,
     #[command(flatten)]
     pub topics: TopicArguments,
     /// Report a device as silent after it has published nothing for this long, such as 2h, or by label, such as

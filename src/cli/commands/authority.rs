@@ -2,10 +2,12 @@
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::store::Feature;
+use rookery_proto::rookery::devices::v1::Authority;
 use serde_json::json;
 
 use super::CommandContext;
 use super::certificates::{EXPIRY, SUBJECT, with_flat_details};
+use super::revocation::{AUTHORITIES, print_warnings, read_lists};
 use crate::arguments::Format;
 use crate::arguments::authority::{AuthorityCommand, NewAuthority};
 use crate::arguments::target::OwnerArguments;
@@ -13,10 +15,8 @@ use crate::error::CliError;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;
 use crate::output::{print_message, print_object, remark};
-use crate::resource::{REGISTRY, entries};
+use crate::resource::{REGISTRY, entries, typed};
 use crate::{certificate, pairs};
-
-const AUTHORITIES: &str = "rookery.devices.v1.AuthorityService";
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -28,6 +28,10 @@ const COLUMNS: &[Column] = &[
     Column::new("NAME FROM", "name_from").place(4),
     Column::new("NAME PATTERN", "name_pattern").place(5),
     Column::new("RENEW REGISTERED", "renew_registered").place(6),
+    Column::new("STRICT", "strict").place(4),
+    Column::new("REVOKED", "revoked_count").place(1),
+    Column::new("ON HOLD", "held_count").place(5),
+    Column::new("NEXT UPDATE", "next_update_time").place(1),
 ];
 
 impl CommandContext {
@@ -40,6 +44,11 @@ impl CommandContext {
                 let authorities = entries(&answer, "authorities");
                 let rows = authorities.iter().map(|authority| self.authority_row(authority));
                 self.print_rows(COLUMNS, rows.collect::<Result<_, _>>()?)
+            }
+            AuthorityCommand::Revoke(arguments) => self.revoke(arguments).await,
+            AuthorityCommand::ClearRevocations { name, owner } => {
+                self.client.require_feature(Feature::REVOCATION_LISTS).await?;
+                self.change_by_name("ClearRevocations", owner, name).await
             }
             AuthorityCommand::Remove { name, owner } => self.change_by_name("Remove", owner, name).await,
         }
@@ -69,11 +78,19 @@ impl CommandContext {
         if arguments.renew_registered {
             self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;
         }
+        if arguments.strict {
+            self.client.require_feature(Feature::STRICT_AUTHORITIES).await?;
+        }
+        if arguments.crl_file.is_some() {
+            self.client.require_feature(Feature::REVOCATION_LISTS).await?;
+        }
         let request = json!({
             "name": arguments.name,
             "certificate": certificate::read(&arguments.certificate_file)?,
             "admit": arguments.admit,
             "renew_registered": arguments.renew_registered,
+            "strict": arguments.strict,
+            "crl": arguments.crl_file.as_deref().map(read_lists).transpose()?,
             "name_from": arguments.name_from.as_deref().unwrap_or_default(),
             "name_pattern": arguments.name_pattern.as_deref().unwrap_or_default(),
             "labels": pairs::parse("--labels", &arguments.labels)?,
@@ -84,9 +101,10 @@ impl CommandContext {
         let mut added = Value::facts(&answer, self.format.spelling())?;
         if let (Value::Object(fields), Format::Text) = (&mut added, self.format) {
             // The long PEM text would bury the other fields.
-            fields.retain(|(name, _)| name != "certificate");
+            fields.retain(|(name, _)| name != "certificate" && name != "warnings");
         }
         print_object(self.format, &added)?;
+        print_warnings(&typed::<Authority>(&answer)?.warnings);
         if arguments.admit == "listed" && !arguments.renew_registered {
             remark(
                 "only devices that exist and never had a credential are onboarded; --admit any creates others",
@@ -103,6 +121,9 @@ impl CommandContext {
         if let Some(labels @ Value::Object(pairs)) = row.get("labels") {
             let pairs: Vec<_> = pairs.iter().map(|(key, _)| format!("{key}={}", labels.text(key))).collect();
             row.replace("labels", Value::Text(pairs.join(", ")));
+        }
+        if let Some(Value::Object(revocations)) = row.get("revocations").cloned() {
+            revocations.into_iter().for_each(|(name, value)| row.push(&name, value));
         }
         Ok(with_flat_details(row))
     }

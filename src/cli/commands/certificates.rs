@@ -22,11 +22,22 @@ pub(super) const EXPIRY: Column = Column::new("ENDS", "ends_time").on_terminal("
 const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
 const ISSUER: Column = Column::new("ISSUER", "issuer").place(4);
 const LAST_USED: Column = Column::new("LAST USED", "last_used_time").place(2);
+const SERIAL_NUMBER: Column = Column::new("SERIAL NUMBER", "serial_number").whole().place(6);
+const REVOKED: Column = Column::new("REVOKED", "revoked_mark");
 
-const COLUMNS_OF_ALL: &[Column] =
-    &[Column::new("OWNER", "owner"), SUBJECT.place(3), ISSUER, EXPIRY, LAST_USED, FINGERPRINT.place(5)];
+const COLUMNS_OF_ALL: &[Column] = &[
+    Column::new("OWNER", "owner"),
+    SUBJECT.place(3),
+    ISSUER,
+    EXPIRY,
+    LAST_USED,
+    FINGERPRINT.place(5),
+    SERIAL_NUMBER,
+    REVOKED,
+];
 
-const COLUMNS_OF_ONE: &[Column] = &[FINGERPRINT, CREATED_AT.place(5), SUBJECT, ISSUER, EXPIRY, LAST_USED];
+const COLUMNS_OF_ONE: &[Column] =
+    &[FINGERPRINT, CREATED_AT.place(5), SUBJECT, ISSUER, EXPIRY, LAST_USED, SERIAL_NUMBER, REVOKED];
 
 impl CommandContext {
     /// `rookery certificate list`
@@ -46,7 +57,7 @@ impl CommandContext {
                 let name = Some(row.text("entity_name")).filter(|name| !name.is_empty());
                 let owner = format!("{} {}", row.text("entity_type"), name.unwrap_or(row.text("entity_id")));
                 row.push_text("owner", &owner);
-                row = with_flat_details(row);
+                row = table_row(row);
             }
             rows.push(row);
         }
@@ -88,15 +99,25 @@ impl CommandContext {
         for certificate in entries(&answer, "certificates") {
             let mut row = Value::from_message(&certificate, spelling)?;
             let summary = summaries.iter().find(|it| it.text("fingerprint") == row.text("fingerprint"));
-            for name in ["details", "last_used_time", "lastUsedTime"] {
+            for name in
+                ["details", "last_used_time", "lastUsedTime", "serial_number", "serialNumber", "revoked"]
+            {
                 if let Some(value) = summary.and_then(|summary| summary.get(name)) {
                     row.push(name, value.clone());
                 }
             }
-            rows.push(if self.format == Format::Text { with_flat_details(row) } else { row });
+            rows.push(if self.format == Format::Text { table_row(row) } else { row });
         }
         self.print_rows(COLUMNS_OF_ONE, rows)
     }
+}
+
+/// Leaves the column REVOKED empty for a valid certificate, so that a terminal shows the column only when needed.
+fn table_row(mut row: Value) -> Value {
+    if matches!(row.get("revoked"), Some(Value::Bool(true))) {
+        row.push_text("revoked_mark", "yes");
+    }
+    with_flat_details(row)
 }
 
 /// Copies the fields of `details` to the top level of the row, where table columns can read them.

@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`list`] and [`change`] have the code that most commands share. Then, by subject:
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
-//!   (data streams), [`message`], [`output`], [`authority`], [`identity`], [`certificates`];
+//!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`rollout`] with its [`rollout_texts`], [`search`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
 //!   [`queue`], [`warnings`], [`trace`];
@@ -38,6 +38,7 @@ mod presence;
 mod queue;
 mod rebalance;
 pub mod registry;
+mod revocation;
 mod rollout;
 mod rollout_texts;
 pub mod rule;

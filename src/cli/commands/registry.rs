@@ -3,6 +3,7 @@
 use super::CommandContext;
 use crate::arguments::registry::RegistryCommand;
 use crate::error::CliError;
+use crate::output::note;
 use crate::output::table::{Column, ID, NAME};
 use crate::registry_settings::RegistrySettings;
 use crate::resource::{Pages, REGISTRY};
@@ -22,6 +23,7 @@ impl CommandContext {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
+                    disconnect_expired_certificates: arguments.disconnect_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
@@ -32,11 +34,18 @@ impl CommandContext {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
                     reject_expired_certificates: arguments.reject_expired_certificates,
+                    disconnect_expired_certificates: arguments.disconnect_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
                 };
-                self.update_space(&REGISTRY, &arguments.resource, None, &settings).await
+                self.update_space(&REGISTRY, &arguments.resource, None, &settings).await?;
+                if settings.disconnect_expired_certificates == Some(true) {
+                    note(
+                        "--disconnect-expired-certificates applies only to clients that connect from now on",
+                    );
+                }
+                Ok(())
             }
             RegistryCommand::Get(arguments) => self.get_spaces(&REGISTRY, arguments).await,
             RegistryCommand::List(list) => self.list_resources(&REGISTRY, *list, &[ID, NAME, STATUS]).await,

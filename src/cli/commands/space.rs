@@ -27,6 +27,13 @@ impl CommandContext {
         arguments: &CreateResource,
         registry: &RegistrySettings,
     ) -> Result<(), CliError> {
+        if registry.disconnect_expired_certificates == Some(true)
+            && registry.reject_expired_certificates != Some(true)
+        {
+            // The server would reject the setting only after it has created the registry.
+            let text = "--disconnect-expired-certificates needs --reject-expired-certificates";
+            return Err(CliError::NotDone(text.to_owned()));
+        }
         self.check_server_supports(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
@@ -164,6 +171,7 @@ fn settings_request(
     let RegistrySettings {
         mailbox_s,
         reject_expired_certificates,
+        disconnect_expired_certificates,
         private_monitoring,
         strict_topics,
         silent_after,
@@ -178,6 +186,7 @@ fn settings_request(
         "backend_queue": limits(sessions.backend_queue),
         "mailbox_s": mailbox_s,
         "reject_expired_certificates": reject_expired_certificates,
+        "disconnect_expired_certificates": disconnect_expired_certificates,
         "private_monitoring": private_monitoring,
         "strict_topics": strict_topics,
         "silent_after": silent_after,

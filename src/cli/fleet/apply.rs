@@ -184,6 +184,7 @@ impl CommandContext {
             objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format),
             objects.iter().any(Object::has_applications).then_some(Feature::APPLICATIONS),
             objects.iter().any(Object::renews_registered).then_some(Feature::REGISTERED_RENEWAL),
+            objects.iter().any(Object::has_strict_authority).then_some(Feature::STRICT_AUTHORITIES),
             objects.iter().any(is_child_output).then_some(Feature::CHILD_OUTPUTS),
             objects.iter().any(is_output_of_0_9).then_some(Feature::OUTPUT_SETTINGS_0_9),
         ];

@@ -20,7 +20,7 @@ use crate::new_file::{NewFile, PRIVATE_MODE};
 use crate::output::progress::ProgressLine;
 use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
-use crate::output::{json, write_bytes, yaml};
+use crate::output::{json, note, write_bytes, yaml};
 use crate::registry_settings::RegistrySettings;
 use crate::resource_keys;
 use crate::session_settings::GivenSessionSettings;
@@ -50,8 +50,10 @@ impl CommandContext {
         let mut objects = self.client.export(request).await?;
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
         let (progress, mut count) = (ProgressLine::new(), 0);
+        let mut omits_revocations = false;
         while let Some(object) = objects.message().await.map_err(|status| self.client.failed(status))? {
             if let Some(object) = object.object {
+                omits_revocations |= matches!(&object, Message::Registry(it) if it.omits_revocations);
                 document.add(object)?;
             }
             count += 1;
@@ -64,7 +66,15 @@ impl CommandContext {
         }
         document.end();
         output.write(&document.text)?;
-        output.end()
+        output.end()?;
+        drop(progress);
+        if omits_revocations {
+            note(
+                "warning: the export has no certificate revocation lists, so revoked certificates would be valid in \
+                 another cluster; store the lists there with `rookery registry authority revoke`, or restore a backup",
+            );
+        }
+        Ok(())
     }
 }
 
@@ -327,6 +337,7 @@ fn authorities(list: pb::AuthorityList) -> Field {
             text("name_from", authority.name_from),
             text("name_pattern", authority.name_pattern),
             authority.renew_registered.map(|is_on| ("renew_registered".to_owned(), Value::Bool(is_on))),
+            authority.strict.map(|is_on| ("strict".to_owned(), Value::Bool(is_on))),
             pairs("labels", Some(pb::Pairs { pairs: authority.labels })),
             per_minute.map(|number| ("per_minute".to_owned(), Value::Number(number.into()))),
             text("certificate", authority.certificate),

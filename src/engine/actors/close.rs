@@ -60,6 +60,12 @@ pub enum CloseReason {
     /// The JWT of the connection has reached its `exp`.
     #[error("token expired")]
     TokenExpired,
+    /// The client certificate of the connection has reached its `notAfter`.
+    #[error("certificate expired")]
+    CertificateExpired,
+    /// A CRL lists the client certificate of the connection.
+    #[error("certificate revoked")]
+    CertificateRevoked,
     /// CONNECT was refused; the CONNACK code says why.
     #[error("connection refused with code {code}")]
     Refused {
@@ -117,7 +123,9 @@ impl CloseReason {
             | Self::ConnectTimeout
             | Self::TransportViolation(_)
             | Self::Refused { .. } => return None,
-            Self::PublishNotAllowed { .. } | Self::CredentialsRevoked => Reason::NotAuthorized,
+            Self::PublishNotAllowed { .. } | Self::CredentialsRevoked | Self::CertificateRevoked => {
+                Reason::NotAuthorized
+            }
             Self::MessageRefused(refusal) => refusal.reason(),
             Self::MessageTooLarge | Self::AnswerTooLarge => Reason::PacketTooLarge,
             // Nothing is sent to a peer that does not speak the protocol or has just disconnected.
@@ -129,7 +137,7 @@ impl CloseReason {
             Self::Violation(violation) => violation.reason(),
             Self::KeepAliveTimeout => Reason::KeepAliveTimeout,
             Self::TakenOver => Reason::SessionTakenOver,
-            Self::TokenExpired => Reason::MaximumConnectTime,
+            Self::TokenExpired | Self::CertificateExpired => Reason::MaximumConnectTime,
             Self::SlowSubscriber(_) | Self::NoMemoryForPacket | Self::AcknowledgementSkipped => {
                 Reason::QuotaExceeded
             }
@@ -162,6 +170,8 @@ impl CloseReason {
             Self::TakenOver => End::TakenOver,
             Self::CredentialsRevoked => End::AccessWithdrawn,
             Self::TokenExpired => End::TokenExpired,
+            Self::CertificateExpired => End::CertificateExpired,
+            Self::CertificateRevoked => End::CertificateRevoked,
             Self::SlowSubscriber(_) => End::SlowSubscriber,
             Self::ShuttingDown => End::NodeStopped,
             Self::NodeGone | Self::Fenced | Self::Behind => End::NodeLost,
@@ -243,7 +253,11 @@ impl CloseReason {
     pub fn leaves_will(&self) -> bool {
         !matches!(
             self,
-            Self::Disconnected | Self::Refused { .. } | Self::ConnectTimeout | Self::CredentialsRevoked
+            Self::Disconnected
+                | Self::Refused { .. }
+                | Self::ConnectTimeout
+                | Self::CredentialsRevoked
+                | Self::CertificateRevoked
         )
     }
 }

@@ -14,6 +14,7 @@
 //! [`store_pacing`] slows publishers of stored messages down to that of the log, and [`spool_pacing`] to that of the
 //! partitions. Meanwhile, they are [`read_ahead`], and [`remainders`] keeps the order for those that have left.
 //! [`memory_control`] renews the memory budget. [`client_trace`] records the packets of selected clients.
+//! [`revoking_issuer`] checks a certificate against the CRLs, for sessions and shards.
 //!
 //! Invariants:
 //!
@@ -25,6 +26,7 @@
 // Used by all other modules.
 pub mod address;
 pub mod close;
+pub mod revoking_issuer;
 
 // Subscribers.
 pub mod space;

@@ -109,6 +109,7 @@ impl ApplyObserver for Observer {
             }
             Event::SessionClosed { session, cause } => self.session_closed(index, session, *cause),
             Event::SweepBegun => self.sweep_begun(catalog, index),
+            Event::RevocationsChanged => self.close_revoked(catalog),
             Event::EntityDeleted { principal } => {
                 if let Some(device) = principal.device()
                     && let Some(actor) = self.space_actors.find(&principal.space())
@@ -186,6 +187,9 @@ impl ApplyObserver for Observer {
         groups.chain(self.spaces.groups.ids()).for_each(|id| self.shared_subscription_changed(catalog, id));
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
+        if !catalog.revocations().is_empty() {
+            self.close_revoked(catalog);
+        }
         self.queues.restored();
     }
 }
@@ -436,6 +440,12 @@ impl Observer {
         for shard in self.shards.iter() {
             let guard = Arc::new(self.effects.hold(index));
             shard.control(Control::EndSwept { catalog: Arc::clone(&catalog), node, guard });
+        }
+    }
+
+    fn close_revoked(&self, catalog: &Catalog) {
+        for shard in self.shards.iter() {
+            shard.control(Control::EndRevoked(Box::new(catalog.revocations().clone())));
         }
     }
 

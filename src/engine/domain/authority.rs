@@ -11,6 +11,7 @@ use super::der::element;
 use super::device_naming::{FieldValues, NamingRule};
 use super::id::DeviceId;
 use super::labels::Labels;
+use super::revocation::SerialNumber;
 use super::timestamp::Timestamp;
 
 /// Maximum number of CAs per registry.
@@ -19,6 +20,8 @@ pub const AUTHORITIES_MAX: usize = 10;
 pub const PER_MINUTE_DEFAULT: u32 = 6000;
 
 const MINUTE_NS: u64 = 60_000_000_000;
+/// How long before its expiry a strict CA causes a warning.
+const EXPIRY_WARNING_S: i64 = 30 * 86_400;
 
 /// A trusted CA and its provisioning settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub struct Authority {
     /// See [`Self::renews_registered`]. In a put, `None` keeps the stored setting and `Some(false)` turns it off. The
     /// catalog stores only `None` and `Some(true)`.
     pub renew_registered: Option<bool>,
+    /// See [`Self::is_strict`]. `None` and `Some(false)` have the same meaning as in `renew_registered`.
+    pub strict: Option<bool>,
     /// Where the device name is in a client certificate.
     pub naming: NamingRule,
     /// The labels of newly created devices.
@@ -57,6 +62,18 @@ impl Authority {
         self.renew_registered == Some(true)
     }
 
+    /// Whether the CA provisions only certificates for TLS clients, and only while its own certificate is valid. From
+    /// format 10 on.
+    pub fn is_strict(&self) -> bool {
+        self.strict == Some(true)
+    }
+
+    /// When a strict CA stops provisioning, in seconds since 1970, if that is near or past.
+    pub fn near_expiry_s(&self, now_s: i64) -> Option<i64> {
+        let expiry_s = self.certificate.expiry().filter(|_| self.is_strict())?.not_after_s;
+        (expiry_s.saturating_sub(EXPIRY_WARNING_S) <= now_s).then_some(expiry_s)
+    }
+
     /// A human-readable summary of the CA's settings. Equal summaries mean equal settings.
     pub fn summary(&self) -> String {
         let labels: String = self.labels.iter().map(|(key, value)| format!(" {key}={value}")).collect();
@@ -66,8 +83,9 @@ impl Authority {
             NamingRule { field, pattern } => format!(", name from {} matching {pattern}", field.as_str()),
         };
         let renewal = if self.renews_registered() { ", renews registered certificates" } else { "" };
+        let strict = if self.is_strict() { ", strict" } else { "" };
         format!(
-            "{} admit {} at {} a minute{labels}{naming}{renewal}",
+            "{} admit {} at {} a minute{labels}{naming}{renewal}{strict}",
             self.certificate.fingerprint,
             self.admit(),
             self.per_minute
@@ -107,6 +125,8 @@ pub struct Applicant {
     pub same_key_as: Option<CertificateDigest>,
     /// The certificate to renew, if it was not provisioned. Always `None` before format 7.
     pub registered: Option<RegisteredCertificate>,
+    /// The certificate's serial number. Always `None` before format 10.
+    pub serial_number: Option<SerialNumber>,
     /// The device ID to use if a new device is created.
     pub fresh_id: DeviceId,
 }
@@ -159,6 +179,12 @@ pub enum ProvisioningError {
     /// The certificate was removed or replaced.
     #[error("the certificate was removed")]
     Removed,
+    /// A CRL lists the certificate.
+    #[error("the CA has revoked the certificate")]
+    Revoked,
+    /// A CRL of the CA is past its `nextUpdate`.
+    #[error("the CRL of the CA is outdated")]
+    CrlOutdated,
     /// The rate limit [`Authority::per_minute`] is reached.
     #[error("the provisioning rate limit of the CA is reached")]
     TooFast,

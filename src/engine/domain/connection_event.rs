@@ -118,6 +118,10 @@ coded!(
         AccessWithdrawn = "access-withdrawn",
         /// The JWT of the connection expired.
         TokenExpired = "token-expired",
+        /// The client certificate of the connection expired.
+        CertificateExpired = "certificate-expired",
+        /// A CRL has revoked the client certificate of the connection.
+        CertificateRevoked = "certificate-revoked",
         /// The client did not read its messages fast enough.
         SlowSubscriber = "slow-subscriber",
         /// A message could not be stored. The subject is the reason.
@@ -219,6 +223,14 @@ coded!(
         CertificateDates = "refused-certificate-dates",
         /// The certificate's signature algorithm is not supported.
         CertificateSignature = "refused-certificate-signature",
+        /// A CRL has revoked the certificate, or put it on hold.
+        CertificateRevoked = "refused-certificate-revoked",
+        /// A strict CA signed the certificate, but not for a TLS client.
+        CertificateUsage = "refused-certificate-usage",
+        /// A strict CA signed the certificate, but the CA has expired or is not valid yet.
+        AuthorityDates = "refused-authority-dates",
+        /// A trusted CA signed the certificate, but the CA's CRL is outdated.
+        CrlOutdated = "refused-crl-outdated",
         /// A different machine already has the name in the certificate.
         OtherMachine = "refused-other-machine",
         /// A trusted CA signed the certificate, but the certificate contains no valid device name.

@@ -17,7 +17,7 @@
 //! * silent devices: the [`listening_clock`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
-//!   ([`authority`], [`device_naming`]);
+//!   ([`authority`], [`device_naming`]), with the [`revocation`] of its certificates;
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
@@ -91,6 +91,7 @@ pub mod output;
 pub mod quota;
 pub mod rate;
 pub mod refused_publish;
+pub mod revocation;
 pub mod rollout;
 pub mod shedding;
 pub mod silent_after;

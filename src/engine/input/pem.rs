@@ -138,7 +138,7 @@ pub fn certificates(text: &str) -> Result<Certificates<'_>, PemError> {
             is_alone = false;
             continue;
         }
-        match section.decode().filter(|der| is_certificate(der)) {
+        match section.decode().filter(|der| is_signed_object(der)) {
             Some(der) => {
                 ders.push(der);
                 kept.push(section.place);
@@ -174,9 +174,9 @@ pub fn encode(label: &str, der: &[u8]) -> String {
     text
 }
 
-/// Whether the bytes have the outer form of a certificate, which no form of a private key has: a sequence of two
+/// Whether the bytes have the outer form of a certificate or CRL, which no form of a private key has: a sequence of two
 /// sequences and a bit string, and nothing after it.
-fn is_certificate(der: &[u8]) -> bool {
+pub(super) fn is_signed_object(der: &[u8]) -> bool {
     let Some((Tag::Sequence, mut rest, [])) = element(der) else { return false };
     for expected in [Tag::Sequence, Tag::Sequence, Tag::BitString] {
         match element(rest) {

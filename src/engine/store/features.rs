@@ -59,6 +59,7 @@ impl Feature {
             }
             SpaceSetting::PrivateMonitoring | SpaceSetting::StrictTopics => Self::TOPIC_SETTINGS,
             SpaceSetting::SilentAfter => Self::SILENT_DEVICES,
+            SpaceSetting::DisconnectExpiredCertificates => Self::EXPIRY_DISCONNECTS,
         }
     }
 }
@@ -226,4 +227,14 @@ impl Feature {
     pub const FINISHED_BRIDGE_FILTERS: Self = Self::since(FORMAT_9, "finished filters of bridges");
     /// Changing some of the cluster's quotas without writing the others.
     pub const PARTIAL_LIMITS: Self = Self::since(FORMAT_9, "changes of single quotas");
+}
+
+impl Feature {
+    /// Certificate revocation lists, and the serial number in a provisioning request.
+    pub const REVOCATION_LISTS: Self = Self::since(FORMAT_10, "certificate revocation lists");
+    /// CAs that check the usage of a certificate, and their own dates.
+    pub const STRICT_AUTHORITIES: Self = Self::since(FORMAT_10, "strict CAs");
+    /// Closing a connection when its certificate expires.
+    pub const EXPIRY_DISCONNECTS: Self =
+        Self::since(FORMAT_10, "registries with disconnect_expired_certificates");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_7, FORMAT_8, Feature};
+use super::features::{FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_7, FORMAT_8, FORMAT_10, Feature};
 use crate::clock;
 use crate::domain::authority::Authority;
 use crate::domain::catalog::{
@@ -83,6 +83,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
+                FORMAT_10 => of_certificate_checks(command),
                 FORMAT_8 => of_config_rules(command).or_else(|| of_fleet_files(command)),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
@@ -95,6 +96,20 @@ impl CatalogHandle {
             name.map(|name| Feature::since(format, name)).or_else(|| of_settings(command, format))
         })
     }
+}
+
+/// A node of an older release cannot decode revocations, and would provision the certificates that a strict CA rejects.
+fn of_certificate_checks(command: &Command) -> Option<&'static str> {
+    let is_strict = match command {
+        Command::ChangeRevocations(_) => return Some(Feature::REVOCATION_LISTS.name),
+        Command::ChangeOnboarding(_, ProvisioningChange::Add(authority)) => authority.is_strict(),
+        Command::Put(put) => {
+            let PutEntity::Registry { authorities: Some(all), .. } = &put.entity else { return None };
+            all.list.iter().any(Authority::is_strict)
+        }
+        _ => false,
+    };
+    is_strict.then_some(Feature::STRICT_AUTHORITIES.name)
 }
 
 /// A node of an older release would overwrite kept labels, and cannot decode the pruning of a device.

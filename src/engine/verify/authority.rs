@@ -9,6 +9,7 @@ use super::public_key::{self, KeyKind};
 use super::signature::{SignatureFault, verify_signature};
 use super::x509_names;
 use crate::domain::device_naming::{FieldValues, NameField};
+use crate::domain::hex;
 use crate::input::pem;
 
 /// The fields of a certificate. They are unverified, and the strings may contain any character.
@@ -30,6 +31,8 @@ pub struct CertificateFacts {
     pub issuer_digest: [u8; 32],
     /// The SHA-256 of the DER-encoded public key.
     pub public_key_digest: [u8; 32],
+    /// The content of the DER integer that is the certificate's serial number.
+    pub serial_number: Vec<u8>,
     /// Start of validity, in seconds since 1970.
     pub not_before_s: i64,
     /// End of validity.
@@ -54,9 +57,22 @@ impl CertificateFacts {
             normalized_issuer: x509_names::normalized_digest(certificate.issuer()),
             issuer_digest: Sha256::digest(certificate.issuer().as_raw()).into(),
             public_key_digest: Sha256::digest(certificate.public_key().raw).into(),
+            serial_number: certificate.raw_serial().to_vec(),
             not_before_s: certificate.validity().not_before.timestamp(),
             not_after_s: certificate.validity().not_after.timestamp(),
         })
+    }
+
+    /// The serial number in hexadecimal, as OpenSSL prints a positive one.
+    pub fn serial_number_text(&self) -> String {
+        let zeros = self.serial_number.iter().take_while(|byte| **byte == 0).count();
+        let start = zeros.min(self.serial_number.len().saturating_sub(1));
+        hex::encode(&self.serial_number[start..]).to_ascii_uppercase()
+    }
+
+    /// Whether the validity period includes this time.
+    pub fn is_valid_at(&self, now_s: i64) -> bool {
+        (self.not_before_s..=self.not_after_s).contains(&now_s)
     }
 
     /// Parses the first certificate in a PEM text.

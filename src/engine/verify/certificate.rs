@@ -117,11 +117,6 @@ pub(crate) fn outline(der: &[u8]) -> Option<(&[u8], X509Certificate<'_>)> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()
 }
 
-/// Whether a certificate's `notAfter` lies before `now_s`. A certificate that cannot be read counts as expired.
-pub fn has_expired(der: &[u8], now_s: i64) -> bool {
-    outline(der).is_none_or(|(_, certificate)| certificate.validity().not_after.timestamp() < now_s)
-}
-
 /// Whether this is a CA certificate.
 pub fn is_authority(der: &[u8]) -> bool {
     X509CertificateParser::new().parse(der).is_ok_and(|(_, certificate)| certificate.is_ca())

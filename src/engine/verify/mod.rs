@@ -3,7 +3,7 @@
 //! Reading order:
 //! * Certificates: [`certificate`] parses PEM and computes fingerprints, [`public_key`] checks key types, and `curve`
 //!   decompresses points. [`authority`] checks CAs and each [`signature`] of theirs, [`chain`] finds a chain's leaf,
-//!   and `x509_names` decodes names.
+//!   and `x509_names` decodes names. [`usage`] checks what a certificate is for, and [`crl`] reads revocation lists.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
 //! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
@@ -16,6 +16,7 @@ pub mod authority;
 pub mod cache;
 pub mod certificate;
 pub mod chain;
+pub mod crl;
 mod curve;
 pub mod generate;
 pub mod hash;
@@ -29,4 +30,5 @@ pub mod shared_secret;
 pub mod signature;
 pub mod stored;
 pub mod throttle;
+pub mod usage;
 mod x509_names;

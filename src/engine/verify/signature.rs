@@ -1,10 +1,10 @@
-//! Verifies a CA's signature on a parsed certificate.
+//! Verifies a CA's signature on a parsed certificate or CRL.
 
 use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
-use x509_parser::prelude::{X509Certificate, X509Error};
+use x509_parser::prelude::{AlgorithmIdentifier, X509Certificate, X509Error};
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 
-/// Why a CA's signature on a certificate is not accepted.
+/// Why a CA's signature is not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SignatureFault {
     /// The CA did not make the signature.
@@ -13,27 +13,34 @@ pub enum SignatureFault {
     Unsupported,
 }
 
+impl SignatureFault {
+    /// Classifies the library's error for a signature that was checked with the key of `authority`.
+    pub(super) fn of(
+        error: &X509Error,
+        authority: &X509Certificate<'_>,
+        algorithm: &AlgorithmIdentifier<'_>,
+    ) -> Self {
+        let algorithm = SignatureAlgorithm::try_from(algorithm).ok();
+        // The library reports an ECDSA signature under another type of key as unsupported too.
+        let is_ecdsa = matches!(algorithm, Some(SignatureAlgorithm::ECDSA));
+        let fits_key = !is_ecdsa || authority.public_key().algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY;
+        let is_unsupported = matches!(error, X509Error::SignatureUnsupportedAlgorithm)
+            || algorithm.as_ref().is_some_and(has_unusual_salt);
+        if fits_key && is_unsupported { Self::Unsupported } else { Self::Invalid }
+    }
+}
+
 /// Checks that the key of `authority` has signed `certificate`.
 pub(super) fn verify_signature(
     authority: &X509Certificate<'_>,
     certificate: &X509Certificate<'_>,
 ) -> Result<(), SignatureFault> {
-    certificate.verify_signature(Some(authority.public_key())).map_err(|error| {
-        // The library reports an ECDSA signature under another type of key as unsupported too.
-        let is_ecdsa = matches!(algorithm(certificate), Some(SignatureAlgorithm::ECDSA));
-        let fits_key = !is_ecdsa || authority.public_key().algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY;
-        let is_unsupported =
-            matches!(error, X509Error::SignatureUnsupportedAlgorithm) || has_unusual_salt(certificate);
-        if fits_key && is_unsupported { SignatureFault::Unsupported } else { SignatureFault::Invalid }
-    })
-}
-
-fn algorithm<'a>(certificate: &'a X509Certificate<'_>) -> Option<SignatureAlgorithm<'a>> {
-    SignatureAlgorithm::try_from(&certificate.signature_algorithm).ok()
+    let verified = certificate.verify_signature(Some(authority.public_key()));
+    verified.map_err(|error| SignatureFault::of(&error, authority, &certificate.signature_algorithm))
 }
 
 /// RSA-PSS can be verified only if the salt is as long as the hash. Older OpenSSL versions use a longer salt.
-fn has_unusual_salt(certificate: &X509Certificate<'_>) -> bool {
-    let Some(SignatureAlgorithm::RSASSA_PSS(parameters)) = algorithm(certificate) else { return false };
+fn has_unusual_salt(algorithm: &SignatureAlgorithm<'_>) -> bool {
+    let SignatureAlgorithm::RSASSA_PSS(parameters) = algorithm else { return false };
     ![32, 48, 64].contains(&parameters.salt_length())
 }

@@ -10,6 +10,7 @@ use x509_parser::prelude::{
 
 use crate::domain::device_naming::{FieldValues, NameField};
 use crate::domain::hex;
+use crate::domain::revocation::IssuerHint;
 
 /// `id-on-hardwareModuleName` of RFC 4108.
 const HARDWARE_MODULE_NAME: &str = "1.3.6.1.5.5.7.8.4";
@@ -72,6 +73,11 @@ pub(super) fn normalized_digest(name: &X509Name<'_>) -> [u8; 32] {
         digest.update(format!("{}={}\n", attribute.attr_type().to_id_string(), words.join(" ")));
     }
     digest.finalize().into()
+}
+
+/// A short form of [`normalized_digest`].
+pub(super) fn hint(name: &X509Name<'_>) -> IssuerHint {
+    *normalized_digest(name).first_chunk().expect("a digest is longer than a hint")
 }
 
 /// Invalid characters become U+FFFD, and a value that is not a string is written in hex after a `#` (RFC 4514).

@@ -3,6 +3,7 @@
 mod address;
 mod chunk;
 mod codec;
+mod crl;
 mod identity_response;
 mod identity_settings;
 mod jwt;
@@ -20,10 +21,11 @@ use std::path::{Path, PathBuf};
 
 type Target = fn(&[u8]);
 
-const TARGETS: [(&str, Target); 14] = [
+const TARGETS: [(&str, Target); 15] = [
     ("address", |input| address::fuzz(&String::from_utf8_lossy(input))),
     ("chunk", chunk::fuzz),
     ("codec", codec::fuzz),
+    ("crl", crl::fuzz),
     ("identity_response", identity_response::fuzz),
     ("identity_settings", identity_settings::fuzz),
     ("jwt", jwt::fuzz),

@@ -301,6 +301,20 @@ groups:
         annotations:
           summary: "the certificates of {{ $value }} devices of registry {{ $labels.registry }} expire soon or have expired"
           action: "rookery device find --where certificate_expiring lists the devices. Renew only those with a low certificate_expires_in_s: the others have a new certificate and must install it. Disable retired devices."
+      - alert: RookeryCrlExpires
+        expr: max without (instance, pod) (rookery_registry_crls_expiring) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate revocation list of registry {{ $labels.registry }} is outdated, or will be soon"
+          action: "rookery status names the CA. Check the job that runs rookery registry authority revoke. With an outdated list, the CA provisions no certificates."
+      - alert: RookeryStrictCaExpires
+        expr: max without (instance, pod) (rookery_registry_authorities_expiring) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a strict CA of registry {{ $labels.registry }} expires within 30 days, or has expired"
+          action: "rookery status names the CA. Replace it with its renewed certificate, or remove it. An expired strict CA provisions no certificates."
       - alert: RookeryCertificateStale
         expr: rookery_tls_certificate_stale == 1
         for: 5m

@@ -93,8 +93,8 @@ rookery.admin.v1.UsageService
   -: UpdateQuotas
   vREA: Get
 rookery.devices.v1.AuthorityService
-  -: Add
-  EA: Remove Unblock
+  -: Add ClearRevocations
+  EA: Remove Revoke Unblock
   vREA: List
 rookery.devices.v1.CommandService
   EA: Cancel Send

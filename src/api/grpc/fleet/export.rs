@@ -127,6 +127,7 @@ impl ExportCursor {
                     &registry,
                     rules,
                     self.catalog.authorities_of(&registry.id),
+                    self.has_revocations(&registry),
                     credentials,
                 ));
                 self.take_outputs(&SpaceId::Registry(registry.id.clone()));
@@ -138,6 +139,17 @@ impl ExportCursor {
                 self.take_outputs(&SpaceId::Broker(broker.id.clone()));
             }
         }
+    }
+
+    /// The folder counts too, because revocations outlive their CA and its registry.
+    fn has_revocations(&self, registry: &Registry) -> bool {
+        let table = self.catalog.revocations();
+        table.usage().of_folder(&registry.attributes.folder_id) > 0
+            || self
+                .catalog
+                .authorities_of(&registry.id)
+                .iter()
+                .any(|it| table.of_key(&it.key_digest).is_some())
     }
 
     fn take_outputs(&mut self, space: &SpaceId) {

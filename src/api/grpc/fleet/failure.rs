@@ -56,6 +56,7 @@ pub(super) fn field_of(error: &ApiError) -> &str {
         Some(Rejection::NameTaken { .. }) => "name",
         Some(Rejection::InvalidLabels(_)) => "labels",
         Some(Rejection::OtherType { .. }) => "type",
+        Some(Rejection::DisconnectNeedsRejection) => "disconnect_expired_certificates",
         Some(Rejection::SettingTaken { setting, .. }) => setting,
         Some(Rejection::CertificateTaken { .. }) => "certificates",
         Some(

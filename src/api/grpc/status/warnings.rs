@@ -40,6 +40,7 @@ pub async fn list(
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
         certificates::add_expiring(&mut warnings, &catalog);
+        certificates::add_authorities(&mut warnings, &catalog);
         clients::add_mailboxes(&mut warnings, &catalog);
         rollouts::add_halted(&mut warnings, &catalog);
         silence::add_silent(&mut warnings, &catalog);

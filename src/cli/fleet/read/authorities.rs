@@ -20,8 +20,17 @@ use crate::arguments::authority::ADMIT;
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::{Content, Fields, Node};
 
-const AUTHORITY_KEYS: [&str; 8] =
-    ["name", "certificate", "admit", "labels", "per_minute", "name_from", "name_pattern", "renew_registered"];
+const AUTHORITY_KEYS: [&str; 9] = [
+    "name",
+    "certificate",
+    "admit",
+    "labels",
+    "per_minute",
+    "name_from",
+    "name_pattern",
+    "renew_registered",
+    "strict",
+];
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
 
 impl Object {
@@ -30,6 +39,12 @@ impl Object {
         let Some(Message::Registry(registry)) = self.message.other() else { return false };
         let mut authorities = registry.authorities.iter().flat_map(|list| &list.authorities);
         authorities.any(|it| it.renew_registered == Some(true))
+    }
+
+    /// Whether a CA is strict, which a server before 0.10.0 would silently ignore.
+    pub fn has_strict_authority(&self) -> bool {
+        let Some(Message::Registry(registry)) = self.message.other() else { return false };
+        registry.authorities.iter().flat_map(|list| &list.authorities).any(|it| it.strict == Some(true))
     }
 }
 
@@ -91,6 +106,7 @@ impl FleetFile {
             check_pattern(text).map(|()| text.to_owned())
         });
         let renew_registered = self.flag(&mut fields, "renew_registered", path);
+        let strict = self.flag(&mut fields, "strict", path);
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
         pb::authority_list::Entry {
             name: name.unwrap_or_default(),
@@ -101,6 +117,7 @@ impl FleetFile {
             name_from: name_from.unwrap_or_default().unless_default().to_owned(),
             name_pattern: name_pattern.unwrap_or_default(),
             renew_registered,
+            strict,
         }
     }
 }

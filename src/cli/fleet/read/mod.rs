@@ -45,7 +45,7 @@ use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 25] = [
+const REGISTRY_KEYS: [&str; 26] = [
     "id",
     "name",
     "folder",
@@ -60,6 +60,7 @@ const REGISTRY_KEYS: [&str; 25] = [
     "devices",
     "devices_from",
     "reject_expired_certificates",
+    "disconnect_expired_certificates",
     "private_monitoring",
     "strict_topics",
     "silent_after",
@@ -289,6 +290,8 @@ impl FleetFile {
             backend_queue: sessions.backend_queue,
             mailbox_s,
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
+            disconnect_expired_certificates: self.flag(&mut fields, "disconnect_expired_certificates", path),
+            omits_revocations: false,
             private_monitoring: self.flag(&mut fields, "private_monitoring", path),
             strict_topics,
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),

@@ -215,13 +215,7 @@ impl ConnectionActor {
             client_id: packet.client_id.into(),
             password: packet.password.map(|password| Zeroizing::new(password.to_vec())),
             certificate: self.certificate.clone(),
-            certificate_der: self
-                .link
-                .transport
-                .borrow()
-                .certificate()
-                .filter(|_| packet.password.is_none())
-                .map(Into::into),
+            presented: packet.password.is_none().then(|| self.note_certificate()).flatten(),
             token: self.token.clone(),
             has_untrusted_origin: self.link.transport.borrow().has_untrusted_origin(),
             anonymous: self.anonymous_eligibility(),
@@ -271,6 +265,9 @@ impl ConnectionActor {
                 self.open(shard, identity, session_lease, context)
             }
             ConnectStage::Begin(space) => {
+                if let Some(refusal) = self.late_revocation() {
+                    return self.refuse_login(shard, &refusal);
+                }
                 let flow = self.begin(shard, epoch, space);
                 self.watch_expiry(context);
                 flow

@@ -9,14 +9,14 @@
 //!
 //! - [`accept`] starts the actor, and [`stream`] reads the socket, during some pauses by [`reading_ahead`].
 //! - [`connect`] interprets the [`connect_fields`] and opens the [`session`]. [`departure`] notices a client that
-//!   leaves meanwhile.
+//!   leaves meanwhile, and [`revocation`] a certificate that is revoked meanwhile.
 //! - [`publish`] handles messages, with [`topic_aliases`], [`incoming`] (QoS 2) and [`order`] (of retained and live
 //!   messages). [`refuse`] rejects messages, and [`mailbox`] handles device commands and replies.
 //! - [`queued`] publishes to queues and delivers from them.
 //! - [`subscribe`] changes subscriptions for [`pipelined`] packets, and [`retained`] sends the matching retained
 //!   messages.
-//! - [`close`] ends the connection, and [`expiry`] does so when a JWT expires. [`remainder`] handles the packets of a
-//!   client that has already left.
+//! - [`close`] ends the connection, and [`expiry`] does so when a JWT or certificate expires. [`remainder`] handles the
+//!   packets of a client that has already left.
 //! - [`traced`] handles the packets of a connection while it is traced.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
@@ -37,6 +37,7 @@ mod reading_ahead;
 mod refuse;
 mod remainder;
 mod retained;
+mod revocation;
 mod session;
 mod stream;
 mod subscribe;

@@ -4,6 +4,7 @@
 //! immediately, while slow hashes run on the verifier's threads. Before rejecting a client, the node catches up with
 //! its cluster and checks again, because a rejected device may not retry for a long time.
 //!
+//! Certificates are checked in [`super::certificate_login`].
 //! A password that is not a local one may be a JWT, or be checked by an authentication service ([`super::external`]).
 
 use std::future::Future;
@@ -16,10 +17,12 @@ use smol_str::SmolStr;
 use zeroize::Zeroizing;
 
 use crate::actors::session::anonymous::AnonymousLogin;
+use crate::actors::session::certificate_login::CertificateAttempt;
 use crate::actors::session::external::{
     CATCH_UP_MAX, ExternalLogin, ExternalLogins, IdentityResolver, PasswordRequest,
 };
-use crate::actors::session::provisioner::{Provisioner, ProvisioningRefusal};
+use crate::actors::session::provisioner::Provisioner;
+use crate::actors::session::revoked::{REVOKED, RevocationChecker};
 use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::clock;
 use crate::domain::catalog::Catalog;
@@ -28,10 +31,11 @@ use crate::domain::connection_event::Refusal;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint, Password};
 use crate::domain::id::{DeviceId, PasswordId, TokenId};
 use crate::domain::principal::Principal;
+use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
 use crate::observe::audit_log::AuditLog;
 use crate::store::CatalogHandle;
-use crate::verify::certificate::has_expired;
+use crate::verify::crl::PresentedCertificate;
 use crate::verify::jwt::looks_like_jwt;
 use crate::verify::password::PasswordVerifier;
 use crate::verify::pool::PoolError;
@@ -66,8 +70,8 @@ pub struct LoginAttempt {
     pub password: Option<Zeroizing<Vec<u8>>>,
     /// The certificate whose private key the client holds.
     pub certificate: Option<PeerCertificate>,
-    /// The full certificate, set if there is no password. Needed for just-in-time provisioning and the expiry check.
-    pub certificate_der: Option<Arc<[u8]>>,
+    /// The full certificate, set if there is no password. Needed for provisioning, and to check expiry and CRLs.
+    pub presented: Option<PresentedCertificate>,
     /// An API token that the API has already verified. If set, all other credentials are ignored.
     pub token: Option<TokenLogin>,
     /// Whether the client is a web page of an untrusted origin. Browsers present certificates without asking the user,
@@ -97,9 +101,15 @@ pub struct ClientIdentity {
     pub login: LoginMethod,
     /// The credential; its removal ends the session (U-A11).
     pub credential: CredentialReference,
+    /// When the connection must close because its certificate has expired.
+    pub certificate_deadline: Option<Timestamp>,
 }
 
 impl ClientIdentity {
+    fn new(principal: Principal, login: LoginMethod, credential: CredentialReference) -> Self {
+        Self { principal, login, credential, certificate_deadline: None }
+    }
+
     /// The connected device; `None` for a live view that only uses a device's permissions.
     pub fn device(&self) -> Option<&DeviceId> {
         self.principal.device().filter(|_| !self.is_view())
@@ -136,6 +146,11 @@ impl LoginRefusal {
             }
             _ => self.reason,
         }
+    }
+
+    /// The refusal for a certificate that a CRL lists.
+    pub fn revoked(known_entity: Option<&str>) -> Self {
+        refusal(Reason::NotAuthorized, REVOKED, Refusal::CertificateRevoked, known_entity)
     }
 
     /// The refusal for an authenticated client that must not have a session.
@@ -191,7 +206,8 @@ pub struct Authenticator {
     pub(super) catalog: CatalogHandle,
     verifier: Arc<PasswordVerifier>,
     throttle: Arc<Throttle>,
-    provisioner: Provisioner,
+    pub(super) provisioner: Provisioner,
+    pub(super) revocations: RevocationChecker,
     external: ExternalLogins,
     anonymous: Option<Arc<AnonymousLogin>>,
 }
@@ -236,6 +252,7 @@ impl Authenticator {
     pub fn new(catalog: CatalogHandle, verifier: Arc<PasswordVerifier>, throttle: Arc<Throttle>) -> Self {
         Self {
             provisioner: Provisioner::new(catalog.clone()),
+            revocations: RevocationChecker::new(catalog.clone()),
             external: ExternalLogins::new(catalog.clone()),
             catalog,
             verifier,
@@ -300,25 +317,12 @@ impl Authenticator {
             ),
             // No password: the certificate decides alone, and the username is ignored (U-A8).
             None => match attempt.certificate {
-                Some(certificate) => {
-                    let is_trusted = !attempt.has_untrusted_origin;
-                    let der = attempt.certificate_der;
-                    match (self.by_certificate(&certificate, der.as_deref(), is_trusted), der) {
-                        (Ok(identity), _) => LoginVerdict::Now(Ok(identity)),
-                        (Err(refusal), Some(der))
-                            if is_trusted && refusal.why == Refusal::UnknownCertificate =>
-                        {
-                            LoginVerdict::Later(Box::pin(self.clone().by_authority(
-                                certificate,
-                                der,
-                                attempt.peer,
-                            )))
-                        }
-                        (_, der) => self.by_newest_state(move |this| {
-                            this.by_certificate(&certificate, der.as_deref(), is_trusted)
-                        }),
-                    }
-                }
+                Some(certificate) => self.by_certificate(CertificateAttempt {
+                    certificate,
+                    presented: attempt.presented,
+                    is_trusted: !attempt.has_untrusted_origin,
+                    peer: attempt.peer,
+                }),
                 None => LoginVerdict::Now(Err(refusal(
                     Reason::NotAuthorized,
                     NO_CREDENTIALS,
@@ -330,7 +334,7 @@ impl Authenticator {
     }
 
     /// Runs `decide`. If it rejects the client, catches up with the cluster and runs it again.
-    fn by_newest_state(&self, decide: impl Fn(&Self) -> LoginDecision + 'static) -> LoginVerdict {
+    pub(super) fn by_newest_state(&self, decide: impl Fn(&Self) -> LoginDecision + 'static) -> LoginVerdict {
         match decide(self) {
             Ok(identity) => LoginVerdict::Now(Ok(identity)),
             Err(_) => {
@@ -352,66 +356,12 @@ impl Authenticator {
         })
     }
 
-    fn by_certificate(
-        &self,
-        certificate: &PeerCertificate,
-        der: Option<&[u8]>,
-        is_trusted: bool,
-    ) -> LoginDecision {
-        let code = Reason::NotAuthorized;
-        let Some(owner) = self.catalog.read(|catalog| catalog.by_certificate(&certificate.digest)) else {
-            return Err(refusal(code, "certificate is not registered", Refusal::UnknownCertificate, None));
-        };
-        if !is_trusted {
-            let reason = "a web page needs a password, or its origin in listen.websocket_origins";
-            return Err(refusal(code, reason, Refusal::ForeignPage, Some(owner.principal.id())));
-        }
-        let settings =
-            self.catalog.read(|catalog| catalog.session_settings(&owner.principal.space()).cloned());
-        // The presented certificate is read, because the catalog may know only its digest.
-        if settings.is_some_and(|it| it.reject_expired_certificates)
-            && der.is_none_or(|der| has_expired(der, clock::now().seconds().cast_signed()))
-        {
-            let reason = "certificate has expired";
-            return Err(refusal(code, reason, Refusal::CertificateDates, Some(owner.principal.id())));
-        }
-        self.admitted(ClientIdentity {
-            principal: owner.principal,
-            login: LoginMethod::Certificate(owner.fingerprint),
-            credential: CredentialReference::Certificate(certificate.digest),
-        })
-    }
-
-    /// Tries to provision an unknown certificate through a trusted CA. On failure, catches up and retries once.
-    async fn by_authority(
-        self,
-        certificate: PeerCertificate,
-        der: Arc<[u8]>,
-        peer: SocketAddr,
-    ) -> LoginDecision {
-        let is_known = || self.catalog.read(|catalog| catalog.by_certificate(&certificate.digest).is_some());
-        let mut result = self.provisioner.provision(&der, peer.ip()).await;
-        if result.is_err() {
-            self.catch_up().await?;
-            result = if is_known() { Ok(()) } else { self.provisioner.provision(&der, peer.ip()).await };
-        }
-        let Err(ProvisioningRefusal { why, reason, device }) = result else {
-            return self.by_certificate(&certificate, Some(&der), true);
-        };
-        let code = match why {
-            Refusal::ServerUnavailable | Refusal::OnboardingLimit => Reason::ServerUnavailable,
-            Refusal::RegistryDisabled | Refusal::DeviceDisabled => Reason::Banned,
-            _ => Reason::NotAuthorized,
-        };
-        Err(refusal(code, reason, why, device.as_ref().map(DeviceId::as_str)))
-    }
-
     fn by_token(&self, login: &TokenLogin) -> LoginDecision {
-        self.admitted(ClientIdentity {
-            principal: login.principal.clone(),
-            login: LoginMethod::Token(login.token.clone()),
-            credential: CredentialReference::Token(login.token.clone()),
-        })
+        self.admitted(ClientIdentity::new(
+            login.principal.clone(),
+            LoginMethod::Token(login.token.clone()),
+            CredentialReference::Token(login.token.clone()),
+        ))
     }
 
     pub(super) fn by_password(
@@ -525,7 +475,7 @@ impl Authenticator {
         Some(match Box::pin(self.external.decide(request)).await? {
             // The throttle is not reset: a token works with any username, even one whose password is being guessed.
             Ok((principal, credential, login)) => {
-                Ok(ClientIdentity { principal, login: LoginMethod::External(Box::new(login)), credential })
+                Ok(ClientIdentity::new(principal, LoginMethod::External(Box::new(login)), credential))
             }
             Err(refused) => {
                 if refused.why == Refusal::AuthenticatorDenied {
@@ -551,15 +501,15 @@ impl Authenticator {
         else {
             return Err(wrong(Refusal::UnknownLogin, None));
         };
-        self.admitted(ClientIdentity {
-            principal: principal.clone(),
-            login: LoginMethod::Password(password.id.clone()),
-            credential: CredentialReference::Password(password.id.clone()),
-        })
+        self.admitted(ClientIdentity::new(
+            principal.clone(),
+            LoginMethod::Password(password.id.clone()),
+            CredentialReference::Password(password.id.clone()),
+        ))
     }
 
     /// Checks admission after the credential is verified. A disabled registry and its devices are rejected (U-D3).
-    fn admitted(&self, identity: ClientIdentity) -> LoginDecision {
+    pub(super) fn admitted(&self, identity: ClientIdentity) -> LoginDecision {
         let checked = self
             .catalog
             .read(|catalog| admission::admitted(catalog, &identity.principal, &identity.credential));

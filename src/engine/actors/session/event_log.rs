@@ -461,6 +461,18 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if refusal.why == Refusal::CertificateSignature => {
             Some("sign it with SHA-256 or SHA-384, or register it (`rookery device certificate add`)")
         }
+        _ if refusal.why == Refusal::CertificateRevoked => {
+            Some("issue a new certificate, or release its hold at the CA")
+        }
+        _ if refusal.why == Refusal::CertificateUsage => {
+            Some("issue a client certificate, because the CA is strict")
+        }
+        _ if refusal.why == Refusal::AuthorityDates => {
+            Some("renew the CA certificate, or check the clock of the server")
+        }
+        _ if refusal.why == Refusal::CrlOutdated => {
+            Some("store a current CRL (`rookery registry authority revoke`)")
+        }
         _ if matches!(refusal.why, Refusal::CertificateName | Refusal::OtherMachine) => {
             Some("set the CA's name_from and name_pattern so that each machine has a unique, valid name")
         }

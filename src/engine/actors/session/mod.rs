@@ -7,12 +7,14 @@
 //! - [`fence`] disconnects the clients of a node that has lost its cluster.
 //! - [`event_log`] writes the connection log, and [`repeats`] rate-limits repeated errors in it.
 //! - [`displaced_queues`] remembers what a session that is deleted at a quota had queued.
+//! - [`certificate_login`] authenticates a client by its certificate, unless that is [`revoked`].
 //! - [`provisioner`] provisions devices whose certificate a trusted CA has signed, and [`signer`] finds that CA.
 //! - [`quota_disconnects`] keeps a client that exceeds a quota out of a reconnect loop.
 //! - [`external`] admits clients through issuers and authenticators, or returns an [`external_refusal`].
 
 pub mod anonymous;
 pub mod authenticator;
+mod certificate_login;
 pub mod displaced_queues;
 pub mod event_log;
 pub mod external;
@@ -25,5 +27,6 @@ mod quiet_close;
 pub mod quota_disconnects;
 mod repeats;
 pub mod reply;
+pub mod revoked;
 pub mod signer;
 pub mod takeovers;

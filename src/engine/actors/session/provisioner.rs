@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
+use crate::actors::session::revoked::REVOKED;
 use crate::actors::session::signer::{candidates, signer};
 use crate::clock;
 use crate::domain::authority::{Applicant, Authority, ProvisioningError, RegisteredCertificate};
@@ -14,6 +15,7 @@ use crate::domain::connection_event::Refusal;
 use crate::domain::credential::{Certificate, CertificateDigest, Fingerprint};
 use crate::domain::device_naming::{FieldValues, NamingRule, NoDeviceName};
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::revocation::SerialNumber;
 use crate::input::pem;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
 use crate::store::Feature;
@@ -21,6 +23,7 @@ use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::authority::{CertificateFacts, check_signature};
 use crate::verify::certificate;
 use crate::verify::signature::SignatureFault;
+use crate::verify::usage::{UsageFault, check_client_usage};
 
 /// The maximum number of concurrent signature checks. Other clients wait, at most until their CONNECT times out.
 const VERIFYING_MAX: usize = 2;
@@ -55,6 +58,16 @@ impl ProvisioningRefusal {
         }
     }
 
+    fn of_usage(fault: UsageFault) -> Self {
+        let reason = match fault {
+            UsageFault::NotForClients => "its certificate is not for client authentication (clientAuth)",
+            UsageFault::NotForSignatures => "the key usage of its certificate lacks digitalSignature",
+            UsageFault::UnknownCriticalExtension => "its certificate has an unknown critical extension",
+            UsageFault::Malformed => "its certificate has a malformed usage extension",
+        };
+        Self::new(Refusal::CertificateUsage, reason)
+    }
+
     fn unnamed(why: NoDeviceName) -> Self {
         let reason = match why {
             NoDeviceName::FieldMissing => "its certificate lacks the field that the CA's name_from selects",
@@ -86,6 +99,12 @@ impl ProvisioningRefusal {
             }
             Rejection::ProvisioningError(ProvisioningError::Removed) => {
                 (Refusal::CredentialRemoved, "credential was removed")
+            }
+            Rejection::ProvisioningError(ProvisioningError::Revoked) => {
+                (Refusal::CertificateRevoked, REVOKED)
+            }
+            Rejection::ProvisioningError(ProvisioningError::CrlOutdated) => {
+                (Refusal::CrlOutdated, "the CRL of its CA is outdated")
             }
             Rejection::ProvisioningError(ProvisioningError::TooFast) => {
                 (Refusal::OnboardingLimit, "its CA has reached the per_minute limit")
@@ -131,6 +150,7 @@ impl Provisioner {
         }
         applicant.prefers_serial_numbers = self.catalog.supports(Feature::SERIAL_NUMBER_RENEWAL);
         applicant.same_key_as.take_if(|_| !self.catalog.supports(Feature::SAME_KEY_RENEWAL));
+        applicant.serial_number.take_if(|_| !self.catalog.supports(Feature::REVOCATION_LISTS));
         let refused = |rejection: &Rejection| {
             let named = |it: &Catalog| Some(it.device_by_name(&registry, &applicant.name)?.id.clone());
             ProvisioningRefusal {
@@ -218,11 +238,7 @@ fn checked(
     let now = clock::now();
     let name = authority.naming.device_name(&facts.fields);
     let device = name.as_ref().ok().and_then(|name| Some(catalog.device_by_name(registry, name)?.id.clone()));
-    if !(facts.not_before_s..=facts.not_after_s).contains(&now.seconds().cast_signed()) {
-        let refusal = ProvisioningRefusal::new(
-            Refusal::CertificateDates,
-            "its certificate has expired or is not yet valid",
-        );
+    if let Err(refusal) = check_validity(authority, facts, der, now.seconds().cast_signed()) {
         return Err(ProvisioningRefusal { device, ..refusal });
     }
     let name = name.map_err(ProvisioningRefusal::unnamed)?;
@@ -253,9 +269,31 @@ fn checked(
         prefers_serial_numbers: false,
         same_key_as: current.filter(|it| it.has_key_of(facts)).map(|it| it.digest),
         registered,
+        serial_number: Some(SerialNumber::new(&facts.serial_number)),
         fresh_id: DeviceId::new(fresh_id()),
     };
     Ok((registry.clone(), applicant))
+}
+
+/// Checks the certificate's dates. For a strict CA, also checks the certificate's usage and the CA's dates.
+fn check_validity(
+    authority: &Authority,
+    facts: &CertificateFacts,
+    der: &[u8],
+    now_s: i64,
+) -> Result<(), ProvisioningRefusal> {
+    if !facts.is_valid_at(now_s) {
+        let reason = "its certificate has expired or is not yet valid";
+        return Err(ProvisioningRefusal::new(Refusal::CertificateDates, reason));
+    }
+    if !authority.is_strict() {
+        return Ok(());
+    }
+    check_client_usage(der).map_err(ProvisioningRefusal::of_usage)?;
+    match CertificateFacts::of_pem(&authority.certificate.certificate_data) {
+        Some(own) if own.is_valid_at(now_s) => Ok(()),
+        _ => Err(ProvisioningRefusal::new(Refusal::AuthorityDates, "its CA has expired or is not yet valid")),
+    }
 }
 
 /// The latest certificate that a CA has signed for `name`, among those of the device with that name. `None` unless the

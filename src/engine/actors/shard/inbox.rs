@@ -25,7 +25,7 @@ use crate::actors::message::AssignedMessage;
 use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::budget::{MemoryBudget, MemoryPromise};
-use crate::domain::catalog::{Catalog, WillFate};
+use crate::domain::catalog::{Catalog, RevocationTable, WillFate};
 use crate::domain::device_command::Handover;
 use crate::domain::memory::DELIVERY_BYTES;
 use crate::domain::queue::QueueId;
@@ -195,6 +195,8 @@ pub enum Control {
         /// Keeps the entry from being in effect until the connections have closed.
         guard: Arc<EffectGuard>,
     },
+    /// The stored CRLs have changed: close the connections whose certificates they list.
+    EndRevoked(Box<RevocationTable>),
     /// A snapshot was installed: close all sessions except `kept`.
     Keep {
         /// The slots of the surviving sessions, with the epochs in which they were opened.

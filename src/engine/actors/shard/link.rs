@@ -10,6 +10,7 @@ use super::waiters::{ConnectionWork, CreditClaim};
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;
+use crate::domain::revocation::IssuedSerial;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
@@ -119,6 +120,8 @@ pub struct Link {
     pub read_turn: Cell<ReadTurn>,
     /// Set while the connection is traced.
     pub tap: RefCell<Option<Box<ConnectionTap>>>,
+    /// Set from the CONNECT on, if the client authenticates with its certificate.
+    pub certificate_serial: Cell<Option<IssuedSerial>>,
     /// Set for the connection of a device.
     pub publish_watcher: OnceCell<Rc<dyn PublishWatcher>>,
 }
@@ -152,6 +155,7 @@ impl Link {
             backlog: Cell::new(BacklogState::Over),
             read_turn: Cell::new(ReadTurn::None),
             tap: RefCell::new(None),
+            certificate_serial: Cell::new(None),
             publish_watcher: OnceCell::new(),
         }
     }

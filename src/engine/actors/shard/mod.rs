@@ -18,7 +18,7 @@
 //! - [`resumption`] holds back the responses of a resumed session until its backlog has started.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
-//!   lease.
+//!   lease. [`revocation_scan`] closes connections with revoked certificates.
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
 //! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
 //! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
@@ -61,6 +61,7 @@ mod publish_pace;
 mod queueing;
 mod reading;
 mod resumption;
+mod revocation_scan;
 mod sample;
 mod sampler;
 pub mod sent_wills;

@@ -21,6 +21,7 @@ use crate::actors::forward::outgoing::Outgoing;
 use crate::actors::message::publisher_route::PublisherRoute;
 use crate::actors::message::route_cache::RouteCache;
 use crate::clock;
+use crate::domain::catalog::RevocationTable;
 use crate::domain::device_command::Handover;
 use crate::domain::memory::CONNECTION_BYTES;
 use crate::domain::shedding::SMALL_BACKLOG_BYTES;
@@ -67,6 +68,8 @@ pub struct ShardState {
     pub(super) commands: BTreeMap<LocalSlot, VecDeque<Arc<Handover>>>,
     /// Bulk work that is deferred so that it does not stall other clients.
     pub(super) pacing: Pacing,
+    /// Wakes the scan for revoked certificates, which starts with the first CRL.
+    pub(super) revocations: Option<tokio::sync::watch::Sender<RevocationTable>>,
     pub(super) congested: bool,
     /// Connections that are paused until this shard is no longer congested.
     pub(super) awaiting_handover: Vec<LocalSlot>,
@@ -124,6 +127,7 @@ impl ShardState {
             groups: ShardSharedSubscriptions::default(),
             commands: BTreeMap::new(),
             pacing: Pacing::default(),
+            revocations: None,
             congested: false,
             awaiting_handover: Vec::new(),
             slowed: Vec::new(),

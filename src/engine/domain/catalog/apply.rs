@@ -51,6 +51,7 @@ impl Catalog {
             Command::ChangeOnboarding(registry, change) => {
                 self.change_provisioning(&registry, change, events)?
             }
+            Command::ChangeRevocations(change) => self.change_revocations(change, events)?,
             Command::ReplaceStored(message, version) => {
                 return self.replace_stored(position, message, version, events);
             }

@@ -15,6 +15,7 @@ use super::entity::{Owner, TopicAliases};
 use super::outgoing::output_table::OutputChange;
 use super::provisioning::identity_table::IdentityChange;
 use super::provisioning::provisioning_table::ProvisioningChange;
+use super::provisioning::revocation_table::RevocationChange;
 use super::resources::new_credentials::{NewCertificate, NewCredentials, NewPassword};
 use super::resources::operation::IdempotencyKey;
 use super::resources::put_command::Put;
@@ -93,6 +94,8 @@ pub enum Command {
     ChangeRollout(RolloutChange),
     /// Changes the CAs of a registry, or provisions a device.
     ChangeOnboarding(RegistryId, ProvisioningChange),
+    /// Changes what a CA's CRLs have stored. From format 10 on.
+    ChangeRevocations(RevocationChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
     /// Removes operations of updates from the history, to free memory. From format 9 on.

@@ -81,6 +81,8 @@ pub enum Event {
     },
     /// A certificate or password was removed from an existing entity; sessions that used it must end (U-A11).
     CredentialRemoved { owner: Owner, credential: CredentialReference },
+    /// The revocations of a CA changed. Each node must close its connections whose certificates are now rejected.
+    RevocationsChanged,
     /// A registry, device or broker is gone; all its sessions must end (U-A11).
     EntityDeleted { principal: Principal },
     /// All sessions of a registry and its devices must end (U-D3).

@@ -9,6 +9,7 @@ use super::command::CommandPart;
 use super::endings::ending_table::{DeferredClose, Sweep};
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, StoredMessage};
 use super::provisioning::provisioning_table::ProvisioningItem;
+use super::provisioning::revocation_table::RevocationBatch;
 use super::queues::spool_table::SpoolEntry;
 use super::resources::operation::{IdempotencyRecord, Operation};
 use super::session_state::persistent_table::ExpiryCap;
@@ -38,6 +39,8 @@ use crate::domain::token::ApiToken;
 
 /// The payload size that takes about as long to encode and hash as one small record.
 const BYTES_PER_RECORD: u64 = 2048;
+/// The same for the memory of revocations, which are encoded one serial number at a time.
+const REVOCATION_BYTES_PER_RECORD: u64 = 256;
 /// The most device records in one [`Record::RolloutRecords`].
 const ROLLOUT_RECORDS_PER_ITEM: Threshold = Threshold::new(1000, 2);
 
@@ -183,6 +186,8 @@ pub enum Record {
         registry: RegistryId,
         item: ProvisioningItem,
     },
+    /// A part of a CA's revocations. From format 10 on.
+    Revocations(RevocationBatch),
     Will(Arc<PendingWill>),
     /// The index of the most recent log entry that published a last will.
     LastWill(u64),
@@ -267,7 +272,9 @@ impl Catalog {
             self.wills.table.len() + self.spool.entries.len(),
         ];
         let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
-        let records = records + self.rollouts.records.total();
+        let records = records
+            + self.rollouts.records.total()
+            + self.revocations.usage().total() / REVOCATION_BYTES_PER_RECORD;
         records + (message_bytes + pending.bytes + finished.bytes + self.spool.bytes) / BYTES_PER_RECORD
     }
 
@@ -285,6 +292,7 @@ impl Catalog {
         commands
             .map(|(device, command)| Record::Command { device: device.clone(), command: Arc::clone(command) })
             .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
+            .chain(self.revocations.batches().map(Record::Revocations))
             .chain(
                 self.restorable
                     .iter()

@@ -73,6 +73,9 @@ pub enum Rejection {
     /// Without `strict_topics`, a pattern of a rule would name built-in topics and grant nothing.
     #[error("strict_topics: the topic rule {pattern:?} needs this setting; remove the rule first")]
     RuleNeedsStrictTopics { pattern: SmolStr },
+    /// A client would be disconnected at its certificate's expiry, and then be accepted again.
+    #[error("disconnect_expired_certificates: needs reject_expired_certificates; turn both on, or both off")]
+    DisconnectNeedsRejection,
     /// Applications have no built-in topics of their own.
     #[error("{id} is a {device_type}, and only devices have {feature}")]
     IsApplication { id: DeviceId, device_type: DeviceType, feature: &'static str },
@@ -268,6 +271,10 @@ pub enum Limit {
     UnfinishedBulkChanges,
     /// CAs of one registry.
     Authorities,
+    /// Revoked and held serial numbers of one CA.
+    RevokedSerialNumbers,
+    /// CRL distribution points of one CA.
+    DistributionPoints,
 }
 
 impl Limit {
@@ -343,6 +350,8 @@ impl std::fmt::Display for Limit {
             Self::UnfinishedBulkChanges => "number of unfinished bulk changes of the registry",
             Self::UnfinishedRollouts => "number of unfinished rollouts of the registry",
             Self::Authorities => "number of CAs of the registry",
+            Self::RevokedSerialNumbers => "number of revoked serial numbers of the CA",
+            Self::DistributionPoints => "number of CRL distribution points of the CA",
         })
     }
 }

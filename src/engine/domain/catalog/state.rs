@@ -19,6 +19,7 @@ use super::gates::{FIRST_GATED_FORMAT, Gate};
 use super::outgoing::output_table::OutputTable;
 use super::provisioning::identity_table::IdentityTable;
 use super::provisioning::provisioning_table::ProvisioningTable;
+use super::provisioning::revocation_table::RevocationTable;
 use super::queries::certificate_order::CertificateOrder;
 use super::queries::listing::Listing;
 use super::queries::orders::{DevicesByAge, DevicesByName};
@@ -82,6 +83,7 @@ pub struct Catalog {
     pub(super) mailboxes: Mailboxes,
     pub(super) rollouts: RolloutTable,
     pub(super) provisioning: ProvisioningTable,
+    pub(super) revocations: RevocationTable,
     pub(super) wills: WillTable,
     pub(super) spool: Spool,
     pub(super) placements: Arc<Vec<Placement>>,

@@ -4,14 +4,16 @@ use bytes::Bytes;
 
 use super::sample;
 use crate::domain::authority::{Applicant, Authority};
+use crate::domain::catalog::tests::revocations::upload;
 use crate::domain::catalog::{
-    AttributesPatch, Change, Command, MailboxChange, MailboxStep, OpenSession, ProvisioningChange,
-    SpaceSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
+    AttributesPatch, Catalog, Change, Command, CrlUpload, MailboxChange, MailboxStep, OpenSession,
+    ProvisioningChange, RevocationChange, SpaceSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{Certificate, Fingerprint};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::device_naming::{FieldValues, NamingRule};
 use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
+use crate::domain::revocation::SerialNumber;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::Role;
 use crate::store::wire;
@@ -69,6 +71,7 @@ fn provisioning() -> Vec<Command> {
         key_digest: [2; 32],
         admits_any: true,
         renew_registered: None,
+        strict: None,
         naming: NamingRule::default(),
         labels: sample::labels(),
         per_minute: 9,
@@ -83,6 +86,7 @@ fn provisioning() -> Vec<Command> {
         prefers_serial_numbers: false,
         same_key_as: None,
         registered: None,
+        serial_number: None,
         fresh_id: DeviceId::new("d9"),
     };
     vec![
@@ -132,4 +136,33 @@ fn every_command_reads_back_and_so_does_every_state_on_the_way() {
         wire::write_snapshot(&state, 3, &mut bytes).unwrap();
         assert_eq!(wire::read_snapshot(&mut &bytes[..], 3).unwrap().0, state, "after entry {index}");
     }
+}
+
+#[test]
+fn revocations_read_back_and_so_does_every_state_on_the_way() {
+    let mut first = CrlUpload { adds_authority: true, ..upload("r1", 0..2500) };
+    first.authority.strict = Some(true);
+    first.lists[0].held.push(SerialNumber::new(&[0xff; 30]));
+    let mut releasing = upload("r1", []);
+    (releasing.lists[0].this_update_s, releasing.lists[0].next_update_s) = (5, None);
+    let (mut state, mut index) = (sample::state(), 200);
+    let mut apply = |state: &mut Catalog, command: Command| {
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 10), 10).as_ref(), Ok(&command));
+        index += 1;
+        state.apply(index, command, &mut Vec::new()).unwrap();
+        let mut bytes = Vec::new();
+        wire::write_snapshot(state, 10, &mut bytes).unwrap();
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], 10).unwrap().0, *state, "after entry {index}");
+    };
+    for upload in [first, releasing] {
+        for change in state.plan_revocations(&upload, 0).unwrap().changes {
+            apply(&mut state, Command::ChangeRevocations(change));
+        }
+    }
+    let mut admit = provisioning().remove(1);
+    if let Command::ChangeOnboarding(_, ProvisioningChange::Admit(applicant)) = &mut admit {
+        applicant.serial_number = Some(SerialNumber::new(&[0xff; 30]));
+    }
+    apply(&mut state, admit);
+    apply(&mut state, Command::ChangeRevocations(RevocationChange::Clear([2; 32])));
 }

@@ -24,6 +24,7 @@ use super::resource::{
     monitoring_to_wire, own, publisher_from_wire, publisher_to_wire, qos_from_wire, qos_to_wire,
     space_from_wire, space_to_wire, time, token_from_wire, token_to_wire,
 };
+use super::revocations::{revocation_change_from_wire, revocation_change_to_wire};
 use super::rollouts::{rollout_change_from_wire, rollout_change_to_wire};
 use super::session::{
     close_from_wire, close_to_wire, id_from_wire, id_to_wire, open_from_wire, open_to_wire,
@@ -75,6 +76,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::ChangeOnboarding(registry, change) => {
             Body::ChangeOnboarding(provisioning_change_to_wire(registry, change))
         }
+        Command::ChangeRevocations(change) => Body::ChangeRevocations(revocation_change_to_wire(change)),
         Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
             message: Some(permanent_to_wire(message, format)),
             version: *version,
@@ -148,6 +150,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::ChangeMailbox(change) => Command::ChangeMailbox(mailbox_change_from_wire(change)?),
         Body::ChangeRollout(change) => Command::ChangeRollout(rollout_change_from_wire(change)?),
         Body::ChangeOnboarding(change) => provisioning_change_from_wire(change)?,
+        Body::ChangeRevocations(change) => Command::ChangeRevocations(revocation_change_from_wire(change)?),
         Body::ReplaceStored(it) => {
             Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
         }

@@ -6,7 +6,8 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`], [`rollouts`], [`silence`] and [`quotas`]. [`operation`] encodes the API's record of a change, and
+//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`] and [`quotas`].
+//! [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
 //! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
 //! the most frequent snapshot items faster, from their [`fields`].
@@ -32,6 +33,7 @@ pub mod queue;
 pub(super) mod queue_request;
 mod quotas;
 mod resource;
+mod revocations;
 mod rollouts;
 mod rules;
 mod session;

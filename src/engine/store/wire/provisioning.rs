@@ -15,6 +15,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
+use crate::domain::revocation::SerialNumber;
 use pb::onboarding_change::Step;
 use pb::onboarding_item::{Item, Name};
 
@@ -34,7 +35,7 @@ fn identifiers_from_wire(pairs: Vec<pb::Pair>) -> Result<FieldValues, WireError>
     values.collect::<Result<_, _>>().map(FieldValues)
 }
 
-fn authority_to_wire(authority: &Authority) -> pb::Authority {
+pub(super) fn authority_to_wire(authority: &Authority) -> pb::Authority {
     pb::Authority {
         name: authority.name.to_string(),
         certificate: Some(certificate_to_wire(&authority.certificate)),
@@ -47,10 +48,11 @@ fn authority_to_wire(authority: &Authority) -> pb::Authority {
         name_from: authority.naming.field.unless_default().to_owned(),
         name_pattern: authority.naming.pattern.to_string(),
         renew_registered: authority.renew_registered,
+        strict: authority.strict,
     }
 }
 
-fn authority_from_wire(authority: pb::Authority) -> Result<Authority, WireError> {
+pub(super) fn authority_from_wire(authority: pb::Authority) -> Result<Authority, WireError> {
     Ok(Authority {
         name: authority.name.into(),
         certificate: certificate_from_wire(required(authority.certificate, "certificate")?)?,
@@ -61,6 +63,7 @@ fn authority_from_wire(authority: pb::Authority) -> Result<Authority, WireError>
         per_minute: authority.per_minute,
         rested_at: time(authority.rested_at),
         renew_registered: authority.renew_registered,
+        strict: authority.strict,
         naming: NamingRule {
             field: field_from_wire(&authority.name_from)?,
             pattern: authority.name_pattern.into(),
@@ -112,6 +115,7 @@ pub(super) fn provisioning_change_to_wire(
             identifiers: identifiers_to_wire(&applicant.identifiers),
             same_key_as: applicant.same_key_as.map(|it| Bytes::copy_from_slice(&it)).unwrap_or_default(),
             registered: applicant.registered.as_ref().map(registered_to_wire),
+            serial_number: applicant.serial_number.map(|it| Bytes::copy_from_slice(it.as_bytes())),
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         }),
     };
@@ -138,6 +142,7 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
                 false => Some(digest(&applicant.same_key_as, "digest of the renewed certificate")?),
             },
             registered: applicant.registered.map(registered_from_wire).transpose()?,
+            serial_number: applicant.serial_number.map(|it| SerialNumber::new(&it)),
             prefers_serial_numbers: applicant.prefers_serial_numbers,
         })),
     };

@@ -41,6 +41,7 @@ use super::resource::{
     registry_from_wire, registry_to_wire, space_from_wire, space_to_wire, time, token_from_wire,
     token_to_wire,
 };
+use super::revocations::{revocation_batch_from_wire, revocation_batch_to_wire};
 use super::rollouts::{
     rollout_from_wire, rollout_records_from_wire, rollout_records_to_wire, rollout_to_wire,
 };
@@ -341,6 +342,7 @@ fn record_to_wire(record: &Record) -> Item {
             Item::RolloutRecords(rollout_records_to_wire(registry, name, records))
         }
         Record::Onboarding { registry, item } => Item::Onboarding(provisioning_item_to_wire(registry, item)),
+        Record::Revocations(batch) => Item::Revocations(revocation_batch_to_wire(batch)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -422,6 +424,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Rollout(rollout) => Record::Rollout(Arc::new(rollout_from_wire(rollout)?)),
         Item::RolloutRecords(records) => rollout_records_from_wire(records)?,
         Item::Onboarding(item) => provisioning_item_from_wire(item)?,
+        Item::Revocations(batch) => Record::Revocations(revocation_batch_from_wire(batch)?),
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

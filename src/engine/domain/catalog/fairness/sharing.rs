@@ -65,7 +65,9 @@ impl Catalog {
     /// How much of a resource a space uses. Queues count as 0, because only their partitions know their size.
     pub fn used_by(&self, space: &SpaceId, resource: SharedResource) -> u64 {
         match resource {
-            SharedResource::StoredBytes => self.usage.stored_bytes.of_space(space),
+            SharedResource::StoredBytes => {
+                self.usage.stored_bytes.of_space(space) + self.revocations.usage().of_space(space)
+            }
             SharedResource::QueueBytes => 0,
             SharedResource::CommandBytes => self.usage.pending_command_bytes.of_space(space),
             SharedResource::Outputs => self.outputs_of(space).count() as u64,
@@ -77,7 +79,11 @@ impl Catalog {
     /// How much of a resource a space and its folder use.
     pub fn holding(&self, folder: &FolderId, space: &SpaceId, resource: SharedResource) -> Holding {
         match resource {
-            SharedResource::StoredBytes => self.usage.stored_bytes.holding(folder, space),
+            SharedResource::StoredBytes => Holding {
+                space: self.used_by(space, resource),
+                folder: self.usage.stored_bytes.of_folder(folder)
+                    + self.revocations.usage().of_folder(folder),
+            },
             SharedResource::CommandBytes => self.usage.pending_command_bytes.holding(folder, space),
             _ => Holding {
                 space: self.used_by(space, resource),

@@ -76,6 +76,7 @@ impl Catalog {
                 self.insert_rollout_records(&registry, &name, &records)?
             }
             Record::Onboarding { registry, item } => self.insert_provisioning(&registry, item)?,
+            Record::Revocations(batch) => self.revocations.store(batch),
             Record::LastWill(index) => self.wills.last_index = index,
             Record::Will(will) => self.insert_will(will),
             Record::Spooled { stamp, entry } => self.spool.insert(stamp, entry),

@@ -1,6 +1,7 @@
 //! Devices that a CA, an issuer or an authenticator vouches for.
 //!
 //! Reading order: CAs ([`authorities`]) and the [`registration`] of their devices, in the [`provisioning_table`];
+//! their CRLs ([`revocations`], [`revocation_table`]);
 //! issuers and authenticators ([`identities`], [`identity_table`]) and their clients ([`external`], [`external_table`],
 //! [`copied_labels`], [`session_labels`]).
 
@@ -12,4 +13,6 @@ pub(super) mod identities;
 pub(super) mod identity_table;
 pub(super) mod provisioning_table;
 pub(super) mod registration;
+pub(super) mod revocation_table;
+pub(super) mod revocations;
 pub(super) mod session_labels;

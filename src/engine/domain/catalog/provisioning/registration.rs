@@ -119,6 +119,10 @@ impl Catalog {
         if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
             return Err(NotAdmitted::RegistryDisabled.into());
         }
+        let revocations = self.revocations.of_key(&applicant.key_digest).map(|it| &it.revocations);
+        if revocations.zip(applicant.serial_number).is_some_and(|(it, number)| it.rejects(number)) {
+            return Err(ProvisioningError::Revoked.into());
+        }
         let device = self.device_of_applicant(registry, &all[authority], applicant)?;
         match device {
             Some(device) if device.is_disabled => return Err(NotAdmitted::DeviceDisabled.into()),
@@ -128,6 +132,10 @@ impl Catalog {
                 self.check_id_is_free(applicant.fresh_id.as_str())?;
                 check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
             }
+        }
+        let now_s = applicant.certificate.created_at.seconds().cast_signed();
+        if revocations.is_some_and(|it| it.is_outdated(now_s)) {
+            return Err(ProvisioningError::CrlOutdated.into());
         }
         let id = device.map_or(&applicant.fresh_id, |device| &device.id);
         let (before, held) = (self.provisioned(id), self.certificates_of(&Owner::Device(id.clone())));

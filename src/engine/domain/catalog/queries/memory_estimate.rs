@@ -46,6 +46,7 @@ impl Catalog {
         }
         parts.add(Devices, self.devices.device_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes as u64 + self.provisioning.memory_bytes());
+        parts.add(Credentials, self.revocations.usage().total());
         let (messages, message_bytes) = self.stored_message_totals();
         parts.add(StoredMessages, message_bytes + messages * STORED_MESSAGE_BYTES);
         for commands in [&self.mailboxes.open, &self.mailboxes.done] {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::operation::{OperationMetadata, OperationResponse};
+use super::space_settings::SpaceSettingsPatch;
 use crate::domain::catalog::command::{CreateRegistry, NewExport, UpdateRegistry};
 use crate::domain::catalog::entity::{Export, Owner, Registry, RegistryStatus, Resource, SpaceAttributes};
 use crate::domain::catalog::event::Event;
@@ -74,11 +75,25 @@ impl Catalog {
         let (id, log_options) = (input.id.as_str(), input.log_options.as_ref());
         let sessions = registry.attributes.sessions.clone();
         self.check_strict_topics(&input.id, input.attributes.sessions.strict_topics, None)?;
+        self.check_expiry_settings(&input.id, &input.attributes.sessions)?;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
         let registry = Arc::new(registry);
         self.replace_registry_record(&registry);
         self.settings_changed(SpaceId::Registry(input.id.clone()), &sessions, events);
         Ok((OperationMetadata::UpdateRegistry { id: input.id }, OperationResponse::Registry(registry)))
+    }
+
+    /// Checks the certificate expiry settings that a new or existing registry would have after `patch`.
+    pub(super) fn check_expiry_settings(
+        &self,
+        id: &RegistryId,
+        patch: &SpaceSettingsPatch,
+    ) -> Result<(), Rejection> {
+        let present = self.registries.get(id).map(|it| it.attributes.sessions.clone()).unwrap_or_default();
+        match present.patched(patch).disconnects_without_rejecting() {
+            true => Err(Rejection::DisconnectNeedsRejection),
+            false => Ok(()),
+        }
     }
 
     pub(in crate::domain::catalog) fn delete_registry(

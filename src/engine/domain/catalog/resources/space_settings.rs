@@ -19,6 +19,8 @@ pub struct SpaceSettings {
     pub mailbox_s: u32,
     /// Registries only: whether a CONNECT with an expired certificate is rejected.
     pub reject_expired_certificates: bool,
+    /// Registries only: whether a connection closes when its certificate expires. From format 10 on.
+    pub disconnect_expired_certificates: bool,
     /// Registries only. From format 6 on.
     pub topics: TopicSettings,
     /// Registries only. From format 7 on.
@@ -43,6 +45,8 @@ pub struct SpaceSettingsPatch {
     pub mailbox_s: Option<u32>,
     /// Registries only. Open connections are not closed.
     pub reject_expired_certificates: Option<bool>,
+    /// Registries only. Turning it on does not affect open connections.
+    pub disconnect_expired_certificates: Option<bool>,
     /// Registries only. Also applies to open subscriptions.
     pub private_monitoring: Option<bool>,
     /// Registries only. Also applies to open subscriptions.
@@ -69,9 +73,15 @@ impl SpaceSettings {
             backend_queue: QueueLimits::BACKEND,
             mailbox_s: 0,
             reject_expired_certificates: false,
+            disconnect_expired_certificates: false,
             topics: TopicSettings { private_monitoring: false, strict_topics: false },
             silent_after: SilentAfter::OFF,
         }
+    }
+
+    /// Whether `disconnect_expired_certificates` is on without the setting that it needs.
+    pub const fn disconnects_without_rejecting(&self) -> bool {
+        self.disconnect_expired_certificates && !self.reject_expired_certificates
     }
 
     /// The settings after a change.
@@ -90,6 +100,9 @@ impl SpaceSettings {
             reject_expired_certificates: patch
                 .reject_expired_certificates
                 .unwrap_or(self.reject_expired_certificates),
+            disconnect_expired_certificates: patch
+                .disconnect_expired_certificates
+                .unwrap_or(self.disconnect_expired_certificates),
             topics: TopicSettings {
                 private_monitoring: patch.private_monitoring.unwrap_or(self.topics.private_monitoring),
                 strict_topics: patch.strict_topics.unwrap_or(self.topics.strict_topics),

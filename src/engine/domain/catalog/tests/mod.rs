@@ -22,6 +22,7 @@ mod provisioning;
 mod put;
 mod retained;
 mod revivals;
+pub(crate) mod revocations;
 mod rollouts;
 mod rules;
 mod sessions;

@@ -26,6 +26,7 @@ pub(super) fn add_authority(registry: &str) -> Command {
         key_digest: [2; 32],
         admits_any: true,
         renew_registered: None,
+        strict: None,
         naming: NamingRule::default(),
         labels: Labels::default(),
         per_minute: 3,
@@ -45,6 +46,7 @@ pub(super) fn admit(registry: &str, name: &str, number: u8) -> Command {
         prefers_serial_numbers: false,
         same_key_as: None,
         registered: None,
+        serial_number: None,
         fresh_id: DeviceId::new(name),
     };
     Command::ChangeOnboarding(RegistryId::new(registry), ProvisioningChange::Admit(Box::new(applicant)))

@@ -17,10 +17,12 @@ impl Catalog {
     ) -> Result<Option<Vec<Authority>>, Rejection> {
         let before = self.authorities_of(registry);
         let planned = |new: &Authority| {
-            // An older CLI neither exports nor sends the setting, and must not turn it off.
-            let was_on = || before.iter().any(|it| it.key_digest == new.key_digest && it.renews_registered());
-            let renew_registered = new.renew_registered.unwrap_or_else(was_on).then_some(true);
-            let new = Authority { renew_registered, ..new.clone() };
+            // An older CLI neither exports nor sends these settings, and must not turn them off.
+            let stored = before.iter().find(|it| it.key_digest == new.key_digest);
+            let setting =
+                |of: fn(&Authority) -> Option<bool>| of(new).or(stored.and_then(of)).filter(|on| *on);
+            let (renew_registered, strict) = (setting(|it| it.renew_registered), setting(|it| it.strict));
+            let new = Authority { renew_registered, strict, ..new.clone() };
             match before.iter().find(|it| it.name == new.name && it.summary() == new.summary()) {
                 Some(same) => Ok(same.clone()),
                 None if wanted.may_add => Ok(new),

@@ -105,6 +105,7 @@ impl Catalog {
         };
         if let Owner::Registry(id) = &owner {
             self.check_strict_topics(id, attributes.sessions.strict_topics, rules.as_ref())?;
+            self.check_expiry_settings(id, &attributes.sessions)?;
         }
         let authorities = match (&put.entity, &owner) {
             (PutEntity::Registry { authorities: Some(wanted), .. }, Owner::Registry(id)) => {

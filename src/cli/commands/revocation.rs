@@ -1,0 +1,108 @@
+//! `rookery registry authority revoke`, and the CRL files that it and `authority add` read.
+
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rookery_engine::input::crl::{self, CRL_FILE_BYTES_MAX, CrlFileError};
+use rookery_engine::input::file;
+use rookery_engine::store::Feature;
+use rookery_proto::rookery::devices::v1::{RevocationSummary, RevokeCertificatesResponse};
+use serde_json::json;
+use tonic::Code;
+use zeroize::Zeroizing;
+
+use super::CommandContext;
+use crate::arguments::Format;
+use crate::arguments::authority::RevokeArguments;
+use crate::arguments::target::OwnerArguments as _;
+use crate::error::CliError;
+use crate::output::{counted, note, print_facts, write};
+use crate::resource::{REGISTRY, typed};
+
+pub(super) const AUTHORITIES: &str = "rookery.devices.v1.AuthorityService";
+
+impl CommandContext {
+    pub(super) async fn revoke(&mut self, arguments: &RevokeArguments) -> Result<(), CliError> {
+        let crl = read_lists(&arguments.crl_file)?;
+        self.client.require_feature(Feature::REVOCATION_LISTS).await?;
+        let request = json!({
+            "registry_id": REGISTRY.id_of(&mut self.client, &arguments.owner.reference()).await?,
+            "name": arguments.name,
+            "crl": crl,
+            "dry_run": arguments.dry_run,
+            "no_deadline": arguments.no_deadline,
+        });
+        let answer = self.client.call(AUTHORITIES, "Revoke", request).await?;
+        let response: RevokeCertificatesResponse = typed(&answer)?;
+        match self.format {
+            Format::Text => write(&description(&response, arguments.dry_run))?,
+            format => print_facts(format, &answer)?,
+        }
+        print_warnings(&response.warnings);
+        Ok(())
+    }
+}
+
+/// Prints the server's warnings to standard error, where cron reports them.
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        note(&format!("warning: {warning}"));
+    }
+}
+
+/// Reads a file's lists for the field `crl` of a request; `-` is standard input. Other content, such as the CA's key,
+/// never reaches the server.
+pub(super) fn read_lists(path: &Path) -> Result<String, CliError> {
+    let is_stream = path.to_str() == Some("-");
+    let failed = |error| match is_stream {
+        true => CliError::Stream { stream: "standard input", error },
+        false => CliError::reading(path)(error),
+    };
+    let source: Box<dyn io::Read> = match is_stream {
+        true => Box::new(io::stdin()),
+        false => Box::new(std::fs::File::open(file::expand(path)).map_err(failed)?),
+    };
+    let mut content = Zeroizing::new(Vec::new());
+    source.take(CRL_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut content).map_err(failed)?;
+    match crl::lists(&content) {
+        Ok(lists) => Ok(STANDARD.encode(lists.concat())),
+        Err(error @ CrlFileError::TooLarge) => Err(CliError::Refused {
+            code: Code::ResourceExhausted,
+            message: format!("--crl-file {error}"),
+            fields: Vec::new(),
+            reason: String::new(),
+        }),
+        Err(error) => Err(failed(file::invalid(error))),
+    }
+}
+
+fn description(response: &RevokeCertificatesResponse, is_dry_run: bool) -> String {
+    let count = |count: u32, noun: &str| counted(count.into(), noun);
+    let mut lines = vec![format!(
+        "{}, {}, {}; {} and {} affected",
+        count(response.new_revocations, "new revocation"),
+        count(response.new_holds, "new hold"),
+        count(response.released_holds, "released hold"),
+        count(response.affected_devices, "device"),
+        count(response.affected_backends, "backend"),
+    )];
+    for it in &response.affected_certificates {
+        let name = if it.entity_name.is_empty() { &it.entity_id } else { &it.entity_name };
+        lines.push(format!("  {} {name}, serial number {}", it.entity_type, it.serial_number));
+    }
+    if response.affected_certificates.len()
+        < (response.affected_devices + response.affected_backends) as usize
+    {
+        lines.push("  and more".to_owned());
+    }
+    if let Some(RevocationSummary { revoked_count, held_count, next_update_time, .. }) = response.revocations
+    {
+        let deadline =
+            next_update_time.map_or("no deadline".to_owned(), |at| format!("next list due by {at}"));
+        lines.push(format!("total: {revoked_count} revoked, {held_count} on hold; {deadline}"));
+    }
+    lines.extend(is_dry_run.then(|| "dry run: nothing was changed".to_owned()));
+    lines.join("\n") + "\n"
+}

@@ -1,0 +1,58 @@
+//! Extracts the certificate revocation lists (CRLs) from a PEM or DER file.
+
+use x509_parser::asn1_rs::Tag;
+
+use super::{pem, text};
+
+/// The maximum size of a CRL file.
+pub const CRL_FILE_BYTES_MAX: usize = 3 * 1024 * 1024;
+
+const LABEL: &str = "X509 CRL";
+
+/// Why a file has no usable CRLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum CrlFileError {
+    #[error("must have at most 3 MiB; a list is a quarter smaller as DER than as PEM")]
+    TooLarge,
+    #[error("must be a whole CRL in DER format, or have a PEM section X509 CRL")]
+    NoList,
+    #[error("must have whole PEM sections X509 CRL (section {0} is cut off or damaged)")]
+    Damaged(usize),
+}
+
+/// The lists of a file, each as DER. Other PEM sections, such as the CA's key, are dropped.
+///
+/// # Errors
+/// [`CrlFileError`]. One damaged list fails the file, because skipping the list would skip its revocations.
+pub fn lists(content: &[u8]) -> Result<Vec<Vec<u8>>, CrlFileError> {
+    if content.len() > CRL_FILE_BYTES_MAX {
+        return Err(CrlFileError::TooLarge);
+    }
+    let lists = match der_lists(content) {
+        Some(lists) => lists,
+        None => {
+            // A comment may be in any encoding.
+            let decoded = text::decode(content)
+                .unwrap_or_else(|_| String::from_utf8_lossy(content).into_owned().into());
+            let sections = pem::sections(&decoded).filter(|section| section.label == LABEL).zip(1..);
+            let decode = |(section, number): (pem::Section<'_>, usize)| {
+                section.decode().filter(|der| pem::is_signed_object(der)).ok_or(CrlFileError::Damaged(number))
+            };
+            sections.map(decode).collect::<Result<_, _>>()?
+        }
+    };
+    if lists.is_empty() { Err(CrlFileError::NoList) } else { Ok(lists) }
+}
+
+/// `None` unless the content consists of signed DER objects.
+fn der_lists(mut content: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut lists = Vec::new();
+    while !content.is_empty() {
+        let (Tag::Sequence, _, rest) = pem::element(content)? else { return None };
+        let list = Some(&content[..content.len() - rest.len()]).filter(|der| pem::is_signed_object(der))?;
+        lists.push(list.to_vec());
+        // Downloads and editors may append a line break.
+        content = rest.trim_ascii_start();
+    }
+    Some(lists)
+}

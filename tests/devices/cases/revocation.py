@@ -1,0 +1,219 @@
+"""Certificate revocation lists (CRLs)."""
+
+from certificates import authority, day
+from clients import NOT_AUTHORIZED, UNAVAILABLE
+from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
+from nodes import Node, cluster
+from peers import answered, connect_once
+from plant import REGISTRY
+from rest import (
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    PERMISSION_DENIED,
+    RESOURCE_EXHAUSTED,
+    encoded,
+    moment,
+)
+from stage import same, until
+
+from cases.onboarding import check_refused, factory, refusal_of
+from cases.status import until_affected
+
+CA = ("factory", "--registry-name", "plant")
+ADD = ("registry", "authority", "add", *CA, "--admit", "any")
+REVOKE = ("registry", "authority", "revoke", *CA, "--crl-file")
+REVOKE_PATH = f"{AUTHORITIES}/factory:revoke"
+REVOKED = "refused-certificate-revoked"
+
+
+def revoke(fleet, crl, *options, token=None):
+    return fleet.node.json(*REVOKE, crl, *options, token=token)
+
+
+def stored(fleet):
+    return fleet.api.get(AUTHORITIES)["authorities"][0].get("revocations")
+
+
+def is_connected(client):
+    return client.try_publish()
+
+
+def on_every_node_and_in_every_registry(stage):
+    nodes = cluster(stage, long_lease=True, settings={"ROOKERY_TEST_THRESHOLDS": "tiny"})
+    fleet, ca = factory(stage, nodes[0])
+    stolen, moved, backend, bystander, unused = (ca.issue(it) for it in ("stolen", "moved", "app", "bystander", "new"))
+    elsewhere = ("--folder-id", "other")
+    fleet.node.run("registry", "create", "depot", *elsewhere)
+    fleet.node.run("device", "create", "moved", "--registry", "depot", "--certificate-file", moved.file, *elsewhere)
+    fleet.node.run("broker", "create", "hub", "--certificate-file", backend.file)
+    watcher = fleet.connect(REGISTRY).subscribe("$lifecycle/+/disconnected", "$devices/+/events")
+    clients = [fleet.connect(it, node, version=5) for it, node in zip((moved, backend), nodes, strict=False)]
+    clients += [fleet.connect(stolen, nodes[2], version=5, will="$me/device/events") for _ in range(3)]
+    kept = fleet.connect(bystander, nodes[2])
+    crl, editor = ca.crl(stolen, moved, backend, unused), fleet.node.token("--grant", "default=editor")
+
+    planned = revoke(fleet, crl, "--dry-run")
+    same([planned[it] for it in ("new_revocations", "affected_devices", "affected_backends")], [4, 2, 1])
+    assert stored(fleet) is None and is_connected(clients[0])
+    # The editor's list applies in the other folder too, but the result does not show that folder.
+    result = revoke(fleet, crl, token=editor)
+    same((result["new_revocations"], result["affected_devices"]), (4, 1))
+    same(sorted(it["entity_name"] for it in result["affected_certificates"]), ["hub", "stolen"])
+    for node in nodes:
+        same([answered(node, it).connack for it in (stolen, moved, backend, unused)], [NOT_AUTHORIZED] * 4)
+    same([it.until_ended() for it in clients], [NOT_AUTHORIZED] * 5)
+    check_refused(fleet, unused, REVOKED)
+    until(lambda: sum(b'"certificate-revoked"' in it for it in watcher.payloads()) == 3, watcher.heard)
+    assert is_connected(kept) and b"offline" not in watcher.payloads()
+    same(fleet.names(search="new"), [])
+
+    assert "revoked the certificate" in fleet.node.attempt("device", "why", "stolen").stdout
+    same({it["entityName"] for it in fleet.certificates() if it.get("revoked")}, {"stolen", "moved", "hub"})
+    assert f"{stolen.serial_number:X}" in fleet.node.run("device", "certificate", "list", "stolen")
+    [record] = until(lambda: fleet.api.get("auditRecords", eventType="Revoke").get("records"), "an audit record")
+    same(record["resourceName"], "plant/factory")
+
+    renewed = ca.issue("stolen", begins=-1)
+    fleet.connect(renewed, nodes[1])
+    same(fleet.fingerprints(fleet.id_of("stolen")), [renewed.fingerprint])
+
+
+def old_lists_and_holds(stage):
+    fleet, ca = factory(stage)
+    gone, held, later = ca.issue("gone"), ca.issue("held"), ca.issue("later")
+    client, first = fleet.connect(held, version=5), ca.crl(gone, held=[held], begins=-3)
+    assert "1 new revocation, 1 new hold, 0 released holds; 1 device" in fleet.node.run(*REVOKE, first)
+    same(client.until_ended(), NOT_AUTHORIZED)
+    assert "CA revoked its certificate" in until(
+        lambda: "revoked" in (text := fleet.node.attempt("device", "why", "held").stdout) and text, "the diagnosis"
+    )
+    check_refused(fleet, held, REVOKED)
+
+    # The CA drops an expired certificate from its list, and releases the hold.
+    result = revoke(fleet, ca.crl(later, begins=-2, ends=40))
+    same((result["new_revocations"], result["released_holds"]), (1, 1))
+    assert "a newer list is already stored" in fleet.node.run(*REVOKE, first)
+    same(moment(stored(fleet)["nextUpdateTime"]), day(40))
+    for recover in (fleet.restart, fleet.restore):
+        recover()
+        fleet.connect(held)
+        check_refused(fleet, gone, REVOKED)
+        check_refused(fleet, later, REVOKED)
+    assert "no certificate revocation lists" in fleet.node.attempt("export").stderr
+
+
+def two_cas_with_one_subject(stage):
+    """Otherwise the editor of one registry could disconnect the devices of another."""
+    (fleet, ca), namesake = factory(stage), authority(stage)
+    fleet.node.run("registry", "create", "depot")
+    other = ("factory", "--registry-name", "depot")
+    fleet.node.run("registry", "authority", "add", *other, "--admit", "any", "--certificate-file", namesake.file)
+    own, foreign = ca.issue("own", serial_number=7), namesake.issue("foreign", serial_number=7)
+    bystander, client = fleet.connect(own), fleet.connect(foreign, version=5)
+    crl = namesake.crl(7)
+    assert "another signature" in fleet.node.run(*REVOKE, crl, code=1)
+    same(fleet.node.json("registry", "authority", "revoke", *other, "--crl-file", crl)["affected_devices"], 1)
+    same(client.until_ended(), NOT_AUTHORIZED)
+    assert is_connected(bystander) and is_connected(fleet.connect(own))
+    same([it["entityName"] for it in fleet.certificates() if it.get("revoked")], ["foreign"])
+
+
+def only_a_global_admin_undoes_a_revocation(stage):
+    fleet, ca = Fleet(stage), authority(stage)
+    stolen, imported, depot = ca.issue("stolen"), ca.issue("imported"), ("factory", "--registry-name", "depot")
+    fleet.node.run("registry", "create", "depot")
+    add = ("registry", "authority", "add", *depot, "--admit", "any", "--certificate-file", ca.file)
+    fleet.node.run(*add, "--crl-file", ca.crl(stolen, imported))
+    fleet.node.run("registry", "delete", "depot")
+
+    fleet.registry["devices"].append({"name": "imported", "certificates": [{"pem": imported.pem}]})
+    fleet.change("--restore-revoked")
+    check_refused(fleet, imported, REVOKED)
+    fleet.node.run("registry", "create", "depot")
+    fleet.node.run(*add)
+    check_refused(fleet, stolen, REVOKED)
+
+    clear = ("registry", "authority", "clear-revocations", *depot)
+    for rights in (("--role", "editor"), ("--grant", "default=admin")):
+        assert "PERMISSION_DENIED" in fleet.node.run(*clear, code=1, token=fleet.node.token(*rights))
+    fleet.node.run(*clear)
+    fleet.connect(stolen)
+    fleet.connect(imported)
+    same(fleet.node.attempt("export").stderr, "")
+
+
+def an_outdated_list_locks_out_no_registered_device(stage):
+    fleet, ca = factory(stage)
+    registered, new = ca.issue("registered"), ca.issue("new")
+    client = fleet.connect(registered)
+    same(revoke(fleet, ca.crl(begins=-30, ends=10))["warnings"], [])
+    until_affected(fleet, "crl_expiring")
+    same(fleet.gauge("crl_next_update_timestamp_seconds"), day(10).timestamp())
+    revoke(fleet, ca.crl(begins=-29, ends=1))
+    assert "expires at" in until_affected(fleet, "crl_expiring", REGISTRY)[0]["detail"]
+    same(fleet.gauge("crls_expiring"), 1)
+
+    outdated = ca.crl(begins=-28, ends=-1)
+    assert "warning: the nextUpdate of a CRL passed" in fleet.node.run(*REVOKE, outdated)
+    assert "Expiring revocation list" in fleet.node.run("status", "--strict", code=1)
+    same(connect_once(fleet.node, new).connack, UNAVAILABLE)
+    assert "--no-deadline" in refusal_of(fleet, new, "refused-crl-outdated")["remedy"]
+    assert is_connected(client) and is_connected(fleet.connect(registered))
+
+    body = {"crl": encoded(outdated.read_bytes()), "noDeadline": True}
+    fleet.caller(role="EDITOR").refused(PERMISSION_DENIED, "POST", REVOKE_PATH, body)
+    fleet.api.call("POST", REVOKE_PATH, body)
+    fleet.connect(new)
+    until_affected(fleet, "crl_expiring")
+    same((fleet.gauge("crls_expiring"), fleet.gauge("crl_next_update_timestamp_seconds")), (0, 0))
+
+
+def rejected_files_store_nothing(stage):
+    fleet, ca, other = Fleet(stage), authority(stage), authority(stage, "Office CA")
+    add, huge = (*ADD, "--certificate-file", ca.file, "--crl-file"), stage.file("huge.crl", "0" * (3 * 2**20 + 1))
+    error = fleet.node.run(*add, other.crl(), code=1)
+    assert "Factory CA" in error and "Office CA" in error and "INVALID_ARGUMENT" in error, error
+    assert "X509 CRL" in fleet.node.run(*add, stage.file("empty.crl", ""), code=1)
+    assert "at most 3 MiB" in fleet.node.run(*add, huge, code=1)
+    same(fleet.api.get(AUTHORITIES).get("authorities", []), [])
+
+    fleet.node.run(*add, ca.crl(1))
+    assert 'already has a CA named "factory"' in fleet.node.run(*add, ca.crl(2), code=1)
+    for code, content in (
+        (RESOURCE_EXHAUSTED, huge.read_bytes()),
+        (INVALID_ARGUMENT, b""),
+        (INVALID_ARGUMENT, ca.crl(3).read_bytes() + other.crl(4).read_bytes()),
+    ):
+        assert "crl" in fleet.api.refused(code, "POST", REVOKE_PATH, {"crl": encoded(content)})
+    same(stored(fleet)["revokedCount"], 1)
+
+
+def a_large_list(stage):
+    fleet, ca = factory(stage)
+    last = ca.issue("last", serial_number=2**159 - 1)
+    client, crl = fleet.connect(last, version=5), ca.crl(*range(2**120, 2**120 + 49_999), last)
+    result = revoke(fleet, crl)
+    same((result["new_revocations"], result["affected_devices"]), (50_000, 1))
+    same(client.until_ended(), NOT_AUTHORIZED)
+    same(revoke(fleet, crl)["new_revocations"], 0)
+    fleet.restore()
+    assert "50000" in fleet.node.run("registry", "authority", "list", "plant")
+    check_refused(fleet, last, REVOKED)
+
+
+def before_format_10(stage):
+    fleet, ca = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "9"}).up()), authority(stage)
+    body, crl = {"name": "factory", "certificate": ca.pem}, {"crl": encoded(ca.crl(1).read_bytes())}
+    for fields in (crl, {"strict": True}):
+        assert "format 10" in fleet.api.refused(FAILED_PRECONDITION, "POST", AUTHORITIES, body | fields)
+    # This is the CLI's own error: a node of the previous release would ignore the flag.
+    for flags in (["--strict"], ["--crl-file", ca.crl()]):
+        assert "release 0.10 or later" in fleet.node.run(*ADD, "--certificate-file", ca.file, *flags, code=1)
+    settings = {"rejectExpiredCertificates": True, "disconnectExpiredCertificates": True}
+    assert "format 10" in fleet.api.refused(FAILED_PRECONDITION, "PATCH", f"spaces/{REGISTRY}/settings", settings)
+    fleet.trust(ca, admit="any")
+    early = ca.issue("early")
+    fleet.connect(early)
+    fleet.switch_format(10)
+    same(revoke(fleet, ca.crl(early))["affected_devices"], 1)
+    check_refused(fleet, early, REVOKED)

@@ -1,0 +1,127 @@
+"""Certificates and CRLs of real CAs, and the same clients on Mosquitto and on Rookery."""
+
+import ssl
+
+from certificates import authority
+from clients import ACCEPTED, NOT_AUTHORIZED, Client
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
+from fleet_calls import Fleet
+from real_cas import Cfssl, EasyRsa, OpenSsl
+from stage import HOST, Server, installed, listens, same, succeed
+
+from cases.onboarding import check_refused
+from cases.revocation import ADD, revoke
+
+VERSIONS = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
+
+
+def mosquitto(stage, ca_file, crl_file=None):
+    """Starts a listener that requires client certificates. Returns its port, and the CA of its own certificate."""
+    port, (server_ca, certificate, key) = stage.port(), stage.certificate()
+    lines = ["user root", f"listener {port} {HOST}", f"cafile {ca_file}", f"certfile {certificate}", f"keyfile {key}"]
+    lines += ["require_certificate true", "use_identity_as_username true", f"crlfile {crl_file}" if crl_file else ""]
+    configuration = stage.file(f"mosquitto-{port}.conf", "\n".join([*lines, ""]))
+    server = Server(stage, f"mosquitto-{port}", [installed("mosquitto", "mosquitto"), "-c", configuration])
+    server.start()
+    server.wait_until(lambda: listens(port))
+    return port, server_ca
+
+
+def rookery(fleet):
+    return fleet.node.ports["mqtts"], fleet.node.data / "pki/ca.pem"
+
+
+def accepts(stage, listener, certificate):
+    """The result must be the same with both TLS versions."""
+    results = set()
+    for version in VERSIONS:
+        tls = ssl.create_default_context(cafile=listener[1])
+        tls.minimum_version = tls.maximum_version = version
+        tls.load_cert_chain(certificate.file, certificate.key_file)
+        try:
+            results.add(Client(stage, listener[0], None, version=3, once=True, tls=tls).connack == ACCEPTED)
+        except OSError:
+            results.add(False)
+    [result] = results
+    return result
+
+
+def check_tool(stage, tool):
+    fleet, ca = Fleet(stage), tool(stage)
+    good, stolen, unused = (ca.issue(name) for name in ("good", "stolen", "unused"))
+    web, ca_der, crl_der = ca.issue("web", "server"), stage.folder / "ca.der", stage.folder / "crl.der"
+    succeed("openssl", "x509", "-in", ca.file, "-outform", "DER", "-out", ca_der)
+    fleet.node.run(*ADD, "--certificate-file", ca_der, "--strict", "--crl-file", ca.crl())
+    thief = fleet.connect(stolen, version=5)
+
+    crl = ca.crl(stolen, unused)
+    succeed("openssl", "crl", "-in", crl, "-outform", "DER", "-out", crl_der)
+    result = revoke(fleet, crl_der)
+    same((result["new_revocations"], result["affected_devices"]), (2, 1))
+    printed = succeed("openssl", "x509", "-in", stolen.file, "-noout", "-serial")
+    same(printed.strip(), "serial=" + result["affected_certificates"][0]["serial_number"])
+    same(thief.until_ended(), NOT_AUTHORIZED)
+    same(revoke(fleet, crl)["new_revocations"], 0)
+    for listener in (mosquitto(stage, ca.file, crl), rookery(fleet)):
+        same([accepts(stage, listener, it) for it in (good, stolen, unused, web)], [True, False, False, False])
+    same(fleet.names(where="!device.name.startsWith('pump')"), ["good", "stolen"])
+
+
+def openssl(stage):
+    check_tool(stage, OpenSsl)
+
+
+def easy_rsa(stage):
+    check_tool(stage, EasyRsa)
+
+
+def cfssl(stage):
+    check_tool(stage, Cfssl)
+
+
+def key_usage(*allowed):
+    names = "digital_signature content_commitment key_encipherment data_encipherment key_agreement key_cert_sign"
+    return x509.KeyUsage(**{it: it in allowed for it in [*names.split(), "crl_sign", "encipher_only", "decipher_only"]})
+
+
+def raw(oid, value):
+    return x509.UnrecognizedExtension(x509.ObjectIdentifier(oid), bytes.fromhex(value))
+
+
+def a_strict_ca_admits_what_mosquitto_admits(stage):
+    """A web server's certificate from the company's CA became a device."""
+    fleet, ca, expired = Fleet(stage), authority(stage), authority(stage, "Old CA", begins=-100, ends=-1)
+    fleet.trust(ca, admit="any", strict=True)
+    fleet.trust(expired, "old", admit="any", strict=True)
+    other = mosquitto(stage, stage.file("both.pem", ca.pem + expired.pem))
+
+    def with_extension(name, extension, is_critical=False):
+        return ca.issue(name, extensions=[(extension, is_critical)])
+
+    for certificate in (
+        ca.issue("no-usage"),
+        ca.issue("version-1", version=1),
+        ca.issue("is-ca", is_ca=True),
+        with_extension("client", x509.ExtendedKeyUsage([Usage.SERVER_AUTH, Usage.CLIENT_AUTH]), True),
+        with_extension("signs", key_usage("digital_signature"), True),
+        with_extension("unknown", raw("1.2.3.4", "0500")),
+    ):
+        same(
+            (certificate, [accepts(stage, it, certificate) for it in (other, rookery(fleet))]),
+            (certificate, [True] * 2),
+        )
+    for certificate in (
+        with_extension("server", x509.ExtendedKeyUsage([Usage.SERVER_AUTH])),
+        with_extension("code", x509.ExtendedKeyUsage([Usage.CODE_SIGNING])),
+        with_extension("any", x509.ExtendedKeyUsage([Usage.ANY_EXTENDED_KEY_USAGE])),
+        with_extension("netscape-server", raw("2.16.840.1.113730.1.1", "03020640")),
+        with_extension("critical", raw("1.2.3.4", "0500"), True),
+        expired.issue("late"),
+    ):
+        same(
+            (certificate, [accepts(stage, it, certificate) for it in (other, rookery(fleet))]),
+            (certificate, [False] * 2),
+        )
+        code = "refused-authority-dates" if certificate.name == "late" else "refused-certificate-usage"
+        check_refused(fleet, certificate, code)
