@@ -140,6 +140,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/publish.js"
     "parts/queues.js"
     "parts/readings.js"
+    "parts/revocations.js"
     "parts/rights.js"
     "parts/rollout_form.js"
     "parts/rollouts.js"

@@ -385,7 +385,7 @@ def usage_and_quotas():
 def certificate_rules_and_warnings():
     registry = call("POST", "/iot-devices/v1/registries", {"folderId": "default", "name": "plant"})["response"]["id"]
     with console(width=400) as (browser, folder):
-        certify(folder, "factory")
+        certify(folder, "factory", "-days", "365")
         certify(folder, "0123EE ATECC", "-CA", "factory.pem", "-CAkey", "factory.key")
 
         def run_client(*command):
@@ -402,6 +402,10 @@ def certificate_rules_and_warnings():
         submit(browser, "Reject")
         closed(browser)
         assert call("GET", f"/rookery/v1/spaces/{registry}/settings")["rejectExpiredCertificates"]
+        browser.named("input", "Close a connection when its certificate expires", lambda box: box.click())
+        submit(browser, "Turn on")
+        closed(browser)
+        assert call("GET", f"/rookery/v1/spaces/{registry}/settings")["disconnectExpiredCertificates"]
         browser.named("input", "Strict topics", lambda box: box.click())
         submit(browser, "Change")
         closed(browser)
@@ -422,10 +426,12 @@ def certificate_rules_and_warnings():
         browser.says("must be a regular expression")
         browser.write("Pattern", "(.+) ATECC")
         browser.named("input", "Also renew registered certificates", lambda box: box.click())
+        browser.named("input", "Strict checks", lambda box: box.click())
         submit(browser, "Add")
         closed(browser)
         browser.says("(.+) ATECC")
         browser.says("Provisioned and registered certificates")
+        browser.says("Strict: only client certificates")
 
         subscribe()
         browser.open("refused")
@@ -442,6 +448,26 @@ def certificate_rules_and_warnings():
         looks_right(browser)
         browser.press("device 0123EE")
         browser.heading("0123EE")
+
+        (folder / "index.txt").touch()
+        (folder / "ca.cnf").write_text("[ca]\ndefault_ca = own\n[own]\ndatabase = index.txt\ndefault_md = sha256\n")
+        for action in (["-revoke", "0123EE ATECC.pem"], ["-gencrl", "-crldays", "30", "-out", "factory.crl"]):
+            signer = ["-config", "ca.cnf", "-cert", "factory.pem", "-keyfile", "factory.key"]
+            subprocess.run(["openssl", "ca", *signer, *action], cwd=folder, check=True, capture_output=True)
+        browser.open(f"registries/{registry}")
+        browser.press("Upload a CRL")
+        submit(browser, "Check")
+        browser.says("Choose a file with a CRL")
+        browser.named("input", "Revocation list (CRL)", lambda picker: picker.send_keys(str(folder / "factory.crl")))
+        submit(browser, "Check")
+        browser.says("that lose a certificate: 1")
+        submit(browser, "Store")
+        closed(browser)
+        browser.says("1 revoked, 0 on hold")
+        looks_right(browser)
+        browser.open("certificates")
+        browser.says("Revoked")
+        call("DELETE", f"/rookery/v1/registries/{registry}/authorities/factory/revocations")
 
         # A deleted device may be stolen, and its main button was Unblock.
         browser.open("refused")

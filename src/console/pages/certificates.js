@@ -31,10 +31,11 @@ const COLUMNS = [
   {
     title: t('sessions.client'),
     kind: 'main',
-    cell: ({ entityType, entityId, entityName, onboarded }) => [
+    cell: ({ entityType, entityId, entityName, onboarded, revoked }) => [
       make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
       ' ',
       onboarded && make('span.label', t('certificate.onboarded')),
+      revoked && [' ', make('span.label.bad', t('certificate.revoked'))],
     ],
   },
   { title: t('certificate.ends'), cell: ({ details }) => ending(details) },

@@ -145,6 +145,8 @@ function action(each) {
   if (entityId) return each.entityType && make('a.button', { href: entityPage(each) }, t('refused.open'));
   // A device with a new local password would not help a client of an issuer or authenticator.
   if (/^refused-(token|issuer|authenticator|identity)-/.test(code)) return null;
+  // Registering a certificate does not override its CA's revocation.
+  if (code === 'refused-certificate-revoked') return null;
   if (!certificate && !login) return null;
   const name = [login, clientId, commonName].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
   const adopt = () => newDevice({ certificate, name, username: name === login ? login : '' });

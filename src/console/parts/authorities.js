@@ -11,6 +11,7 @@ import { choice, field, form, mistake } from './form.js';
 import { failure, say } from './notice.js';
 import { labels, pairs } from './pairs.js';
 import { live } from './poll.js';
+import { crlField, revocationFacts, uploadCrl } from './revocations.js';
 import { serverAuthorityButton } from './server_authority.js';
 
 /**
@@ -22,6 +23,9 @@ import { serverAuthorityButton } from './server_authority.js';
  * @property {string} nameFrom
  * @property {string} namePattern
  * @property {boolean} renewRegistered
+ * @property {boolean} strict
+ * @property {import('./revocations.js').Revocations} [revocations]
+ * @property {string[]} warnings
  * @property {import('./certificate_facts.js').Details} details
  */
 
@@ -53,7 +57,9 @@ export async function authoritiesCard(registryId, signal) {
     fill(list, authorities.map(row), !authorities.length && make('li.soft', t('authorities.none')));
   };
   /** @param {Authority} authority */
-  const row = ({ name, admit, labels: given, perMinute, nameFrom, namePattern, renewRegistered, details }) => {
+  const row = (authority) => {
+    const { name, admit, labels: given, perMinute, nameFrom, namePattern, renewRegistered, details } = authority;
+    const upload = () => uploadCrl(`${path}/${encodeURIComponent(name)}`, read);
     const remove = () =>
       ask({
         title: t('authority.remove_title', { name }),
@@ -66,12 +72,20 @@ export async function authoritiesCard(registryId, signal) {
       [t('authority.name_from'), t(`name_from.${nameFrom}`)],
       [t('authority.name_pattern'), namePattern && make('code', namePattern)],
       [t('authority.renewal'), renewRegistered && t('authority.renewal_registered')],
+      [t('authority.checks'), authority.strict && t('authority.checks_strict')],
+      ...revocationFacts(authority.revocations),
       [t('labels'), Object.keys(given ?? {}).length > 0 && labels(given)],
     ];
+    const warnings = (authority.warnings ?? []).map((warning) => make('p.hint', t('crl.warning', { warning })));
     return make(
       'li.tall',
-      make('div', make('span.strong', name), certificateFacts(details, more)),
-      mayEdit() && make('button.button.small', { onclick: remove, 'data-key': name }, t('remove')),
+      make('div', make('span.strong', name), certificateFacts(details, more), warnings),
+      mayEdit() &&
+        make(
+          'div.actions',
+          make('button.button.small', { onclick: upload, 'data-key': `${name}:crl` }, t('crl.upload')),
+          make('button.button.small', { onclick: remove, 'data-key': name }, t('remove')),
+        ),
     );
   };
   /** @param {() => void} close */
@@ -98,29 +112,50 @@ export async function authoritiesCard(registryId, signal) {
 }
 
 /**
- * Whether a registry rejects expired client certificates.
+ * Whether a registry rejects expired client certificates, and closes their connections.
  * @param {string} registryId
  * @param {AbortSignal} signal
  */
 export async function expiredCertificatesCard(registryId, signal) {
   const path = `/rookery/v1/spaces/${encodeURIComponent(registryId)}/settings`;
-  const { rejectExpiredCertificates: checked } = await get(path, {}, signal);
   const errors = make('div');
-  const box = make('input', { type: 'checkbox', name: 'rejectExpiredCertificates', checked, disabled: !mayEdit() });
-  /** @param {boolean} wanted */
-  const set = async (wanted) => {
-    await change('PATCH', path, { rejectExpiredCertificates: wanted });
-    box.checked = wanted;
+  const [rejects, disconnects] = ['rejectExpiredCertificates', 'disconnectExpiredCertificates'].map((name) =>
+    make('input', { type: 'checkbox', name }),
+  );
+  /** @param {Record<string, boolean>} settings */
+  const show = (settings) => {
+    for (const box of [rejects, disconnects]) box.checked = settings[box.name];
+    rejects.disabled = !mayEdit();
+    disconnects.disabled = !mayEdit() || !rejects.checked;
     errors.replaceChildren();
   };
-  box.addEventListener('click', (/** @type {Event} */ event) => {
-    // The box changes only after the server has accepted the setting.
-    event.preventDefault();
-    const question = { title: t('expired.question'), text: t('expired.text'), action: t('expired.confirm') };
-    if (box.checked) ask({ ...question, act: () => set(true) });
-    else set(false).catch((error) => fill(errors, failure(error)));
-  });
-  return make('section.card', make('h2', t('expired.title')), make('label.check', box, t('expired.reject')), errors);
+  /** @param {Record<string, boolean>} wanted */
+  const set = async (wanted) => show(await change('PATCH', path, wanted));
+  /**
+   * Disconnecting needs rejecting, so both go off together.
+   * @param {HTMLInputElement} box
+   */
+  const turnOff = (box) => set({ [box.name]: false, ...(disconnects.checked && { [disconnects.name]: false }) });
+  show(await get(path, {}, signal));
+  for (const [box, key] of [
+    [rejects, 'expired'],
+    [disconnects, 'disconnect_expired'],
+  ]) {
+    box.addEventListener('click', (/** @type {Event} */ event) => {
+      // The box changes only after the server has accepted the setting.
+      event.preventDefault();
+      const question = { title: t(`${key}.question`), text: t(`${key}.text`), action: t(`${key}.confirm`) };
+      if (box.checked) ask({ ...question, act: () => set({ [box.name]: true }) });
+      else turnOff(box).catch((error) => fill(errors, failure(error)));
+    });
+  }
+  return make(
+    'section.card',
+    make('h2', t('expired.title')),
+    make('label.check', rejects, t('expired.reject')),
+    make('label.check', disconnects, t('disconnect_expired.label')),
+    errors,
+  );
 }
 
 /**
@@ -142,11 +177,15 @@ function add(path, added) {
   /** @param {() => void} close */
   const build = (close) => {
     const renews = make('input', { type: 'checkbox', name: 'renew_registered' });
+    const [strict, crl] = [make('input', { type: 'checkbox', name: 'strict' }), crlField(t('crl.optional_hint'))];
     /** @param {Record<string, string>} values */
     const act = async ({ name, admit, certificate, name_from: nameFrom, name_pattern: namePattern }) => {
       if (!certificate.trim()) throw mistake('certificate', t('authority.missing'));
       const settings = { name, admit, nameFrom, namePattern, renewRegistered: renews.checked };
-      await change('POST', path, { ...settings, certificate: certificatesOf(certificate), labels: given.checked() });
+      // A node of an older release rejects fields that it does not know, so unused ones are omitted.
+      const checks = { strict: strict.checked || undefined, crl: (await crl.read()) || undefined };
+      const body = { ...settings, ...checks, certificate: certificatesOf(certificate), labels: given.checked() };
+      await change('POST', path, body);
       close();
       await added();
     };
@@ -160,6 +199,9 @@ function add(path, added) {
       field({ label: t('authority.name_pattern'), name: 'name_pattern', hint: t('authority.name_pattern_hint') }),
       make('label.check', renews, t('authority.renew_registered')),
       make('p.hint', t('authority.renew_registered_hint')),
+      make('label.check', strict, t('authority.strict')),
+      make('p.hint', t('authority.strict_hint')),
+      crl.node,
       given.node,
     );
   };

@@ -14,6 +14,8 @@ import { pieces, t } from '../i18n.js';
  * @property {Details} [details]
  * @property {string} [lastUsedTime]
  * @property {boolean} onboarded
+ * @property {string} serialNumber
+ * @property {boolean} revoked
  */
 
 export const SOON_S = 30 * 86400;

@@ -32,10 +32,14 @@ export async function credentials(kind, entity, signal, none = make('li.strong',
     fill(
       list,
       passwords.map((each) => row(t('password'), each.id, `/passwords/${each.id}`, each)),
-      certificates.map(({ fingerprint, createdTime, details, lastUsedTime, onboarded }) =>
+      certificates.map(({ fingerprint, createdTime, details, lastUsedTime, onboarded, revoked, serialNumber }) =>
         row(t('certificate'), fingerprint, `/certificates/${fingerprint}`, { createdAt: createdTime }, [
           onboarded && make('span.label', t('certificate.onboarded')),
-          certificateFacts(details, [[t('last_used'), when(lastUsedTime)]]),
+          revoked && make('span.label.bad', t('certificate.revoked')),
+          certificateFacts(details, [
+            [t('certificate.serial_number'), serialNumber],
+            [t('last_used'), when(lastUsedTime)],
+          ]),
         ]),
       ),
       !passwords.length && !certificates.length && none,
