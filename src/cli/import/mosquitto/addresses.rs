@@ -17,7 +17,6 @@ use super::server_certificate::ListenerCertificate;
 use crate::import::names;
 use crate::import::rights::SourceRights;
 
-const HAS_CRL: &str = "Rookery reads no `crlfile`, so the CA would also admit revoked certificates";
 const HAS_OTHER_USERS: &str = "a certificate whose common name is a user of the ACL would get that user's \
     topics, which it did not have";
 const REQUIRED_KEY: &str =
@@ -214,8 +213,8 @@ impl<'a> AddressPlan<'a> {
         let trusted = self.certificates.as_ref().filter(|it| it.obstacle.is_none() && listener.is_tls())?;
         let (own, other) = (&listener.options, &trusted.listener.options);
         let is_alike = listener.admits_certificates() == Some(trusted.username)
-            && (&own.authorities, own.has_crl, own.accepts_expired)
-                == (&other.authorities, false, other.accepts_expired)
+            && (&own.authorities, own.accepts_expired) == (&other.authorities, other.accepts_expired)
+            && (own.crl_file.is_none() || own.crl_file == other.crl_file)
             && listener.files.allows_all_of(&trusted.listener.files);
         let is_open = listener.admits_anonymous() && listener.files.is_unrestricted();
         (!is_alike && !is_open).then_some(
@@ -341,8 +340,7 @@ fn certificate_listener<'a>(
         let has_same_users = listener.files.is_unrestricted()
             || username == CertificateUsername::CommonName && listener.files.has_same_permissions(files);
         let has_other_users = !has_same_users && imported.names_without_password().any(names::fits);
-        let obstacle =
-            listener.options.has_crl.then_some(HAS_CRL).or(has_other_users.then_some(HAS_OTHER_USERS));
+        let obstacle = has_other_users.then_some(HAS_OTHER_USERS);
         Some(CertificateListener { listener, users, username, obstacle })
     })
 }

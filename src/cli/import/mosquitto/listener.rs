@@ -49,7 +49,8 @@ pub(super) struct ListenerOptions {
     uses_subject: bool,
     /// `cafile` and `capath`, as written.
     pub(super) authorities: [String; 2],
-    pub(super) has_crl: bool,
+    /// `crlfile`, as written.
+    pub(super) crl_file: Option<String>,
     pub(super) accepts_expired: bool,
     /// `use_username_as_clientid` rejects clients without a username.
     pub(super) needs_username: bool,
@@ -81,7 +82,7 @@ impl ListenerOptions {
             "use_subject_as_username" => self.uses_subject = self.read_restriction(value),
             "cafile" => value.clone_into(&mut self.authorities[0]),
             "capath" => value.clone_into(&mut self.authorities[1]),
-            "crlfile" => self.has_crl = true,
+            "crlfile" => self.crl_file = Some(value.to_owned()),
             "disable_client_cert_date_checks" => self.accepts_expired = is_true(value),
             "use_username_as_clientid" => self.needs_username = self.read_restriction(value),
             _ => {}

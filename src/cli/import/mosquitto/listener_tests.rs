@@ -152,7 +152,6 @@ fn the_ca_is_trusted_only_if_it_admits_no_further_certificates() {
     assert!(report.contains("--admit any") && report.contains("--publish='dt/{name}'"), "{report}");
     assert!(!report.contains("--reject-expired") && !report.contains("does not know"), "{report}");
     for (options, part) in [
-        (format!("{IDENTITY}crlfile revoked.pem\n"), "would also admit revoked"),
         (
             "require_certificate true\nuse_subject_as_username true\n".to_owned(),
             "no rule allows publish `dt/{name}`",
@@ -321,6 +320,31 @@ fn the_alternative_follows_the_safe_command_and_names_what_it_widens() {
     }
     let open = said("allow_anonymous true\nlistener 1883 ::\n");
     assert!(flags(&open) == "--mqtts off" && open.contains("--anonymous-addresses '[::]:1883'"), "{open}");
+}
+
+/// A web server's certificate from the same CA became a device, and a `crlfile` left the CA untrusted.
+#[test]
+fn the_ca_is_strict_and_gets_the_crl() {
+    let with = |options: &str, files: &[(&str, &str)]| {
+        let configuration = format!("listener 8883\n{TLS}{IDENTITY}{options}");
+        imported(&[&[("mosquitto.conf", configuration.as_str())], files].concat()).unwrap().1
+    };
+    let report = with("", &[]);
+    assert!(report.contains("ca=mosquitto --strict\n") && !report.contains("--crl-file"), "{report}");
+    assert!(report.contains("name constraints") && report.contains("authority remove mosquitto"), "{report}");
+    let report = with("crlfile revoked.pem\n", &[("revoked.pem", "")]);
+    assert!(report.contains("--strict --crl-file /") && report.contains("/revoked.pem\n"), "{report}");
+    let report = with("crlfile /not/here.pem\n", &[]);
+    assert!(
+        report.contains("--crl-file crl.pem\n") && report.contains("first copy the `crlfile`"),
+        "{report}"
+    );
+    let report = with("disable_client_cert_date_checks true\n", &[]);
+    assert!(report.contains("an expired CA provisions no devices"), "{report}");
+
+    let other =
+        |crl: &str| with(&format!("crlfile a.pem\nlistener 8884\n{TLS}{IDENTITY}crlfile {crl}\n"), &[]);
+    assert!(!other("a.pem").contains("is left out") && other("b.pem").contains("is left out"));
 }
 
 /// The command always named `ca.crt`, wherever the CA was.

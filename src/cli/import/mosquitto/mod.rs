@@ -144,6 +144,7 @@ fn report_unlisted_clients(plan: &AddressPlan<'_>, registry: &ImportedRegistry, 
             obstacle,
             ca_file: paths::readable(plan.folder, &listener.options.authorities[0])
                 .filter(|path| has_one_certificate(path)),
+            crl_file: listener.options.crl_file.as_ref().map(|written| paths::readable(plan.folder, written)),
             is_left_out: !listener.address().is_ok_and(|it| plan.safe.command.mqtts.contains(&it)),
             ..users.certificate_clients(username)
         };
@@ -366,6 +367,7 @@ impl MosquittoUsers {
             accepts_expired: false,
             obstacle: None,
             ca_file: None,
+            crl_file: None,
             is_left_out: false,
         }
     }

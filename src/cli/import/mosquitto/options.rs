@@ -160,8 +160,8 @@ fn of_authentication(option: &str) -> Option<OptionEffect> {
             Differs("see \"Clients with certificates\"")
         }
         "crlfile" => Widens(
-            "Rookery reads no revocation lists, so a provisioning CA also admits revoked certificates; \
-             register the valid certificates instead",
+            "Rookery does not read this file itself; store it with the CA (`--crl-file`), and run `rookery registry \
+             authority revoke` whenever it changes (docs/security/revocation.md)",
         ),
         "psk_file" | "psk_hint" => {
             Differs("TLS-PSK is not supported; give these clients passwords or certificates")

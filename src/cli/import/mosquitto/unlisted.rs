@@ -46,6 +46,12 @@ const REGISTER_CERTIFICATES: &str = "Prepare the registry for the devices whose 
 const SUBJECT: &str =
     "`%u` was the certificate's whole subject, but Rookery knows only its common name, as `{name}`";
 
+const UNCHECKED: &str = "unlike Mosquitto, Rookery ignores the CA's name constraints and its own key usage, does not \
+    check the CAs above it, and keeps accepting a provisioned certificate after the CA expires";
+
+const CRL_DIFFERENCES: &str = "the CRL file may contain only lists of this CA. When a list is outdated, provisioned \
+    certificates keep working, whereas Mosquitto rejected all clients";
+
 /// The clients that only a certificate identifies.
 pub(super) struct CertificateClients {
     pub(super) username: CertificateUsername,
@@ -57,6 +63,8 @@ pub(super) struct CertificateClients {
     pub(super) obstacle: Option<&'static str>,
     /// The path of `cafile`, if it can be read on this machine and is not a bundle.
     pub(super) ca_file: Option<String>,
+    /// Set if the listener has a `crlfile`. Has its path, if it can be read on this machine.
+    pub(super) crl_file: Option<Option<String>>,
     /// Whether the safe command lacks the address of these clients.
     pub(super) is_left_out: bool,
 }
@@ -188,14 +196,10 @@ pub(super) fn report_certificates(
     clients: CertificateClients,
     report: &mut ImportReport,
 ) {
+    let owner = owner_flag(&registry.space);
+    let (trust, trust_entries) = clients.obstacle.is_none().then(|| trust_command(&clients, &owner)).unzip();
     let CertificateClients {
-        username,
-        mut rights,
-        has_denials,
-        accepts_expired,
-        obstacle,
-        ca_file,
-        is_left_out,
+        username, mut rights, has_denials, accepts_expired, obstacle, is_left_out, ..
     } = clients;
     if username == CertificateUsername::Subject {
         for topics in [&mut rights.publish, &mut rights.subscribe] {
@@ -211,15 +215,10 @@ pub(super) fn report_certificates(
                 .for_each(|filter| topics.add(TopicSet::part_of(filter, "", SUBJECT)));
         }
     }
-    let owner = owner_flag(&registry.space);
     // A provisioned device has a generated ID, and its Mosquitto username as its name.
     let (rules, mut entries) = rule_commands(&owner, &format!("label.{CA_LABEL}"), "{name}", rights);
     let mut note = |applies: bool, text: &str| entries.extend(applies.then(|| text.to_owned()));
     note(is_left_out, "the address of these clients is left out, so they cannot connect until you add it");
-    note(
-        obstacle.is_none() && ca_file.is_none(),
-        "first save the one CA certificate that directly issued the client certificates as `ca.crt`",
-    );
     note(has_denials, DENIALS);
     note(
         true,
@@ -240,14 +239,10 @@ pub(super) fn report_certificates(
         accepts_expired,
         "a certificate that has expired before its first connection must be registered by hand",
     );
-    let ca_file = crate::next::quoted(ca_file.as_deref().unwrap_or("ca.crt"));
-    let trust = format!(
-        "rookery registry authority add mosquitto {owner} --certificate-file {ca_file} --admit any --labels {CA_LABEL}"
-    );
+    entries.extend(trust_entries.into_iter().flatten());
     let expiry =
         format!("rookery registry update {} --reject-expired-certificates", registry.space.reference());
-    let commands =
-        obstacle.is_none().then_some(trust).into_iter().chain((!accepts_expired).then_some(expiry));
+    let commands = trust.into_iter().chain((!accepts_expired).then_some(expiry));
     report.commands(
         "Clients with certificates",
         if obstacle.is_none() { TRUST_CA } else { REGISTER_CERTIFICATES },
@@ -262,6 +257,38 @@ pub(super) fn report_certificates(
         ),
         obstacle.into_iter().map(str::to_owned).collect(),
     );
+}
+
+/// The command that trusts the CA, and report entries for what the operator must prepare or know.
+fn trust_command(clients: &CertificateClients, owner: &str) -> (String, Vec<String>) {
+    let CertificateClients { ca_file, crl_file, accepts_expired, .. } = clients;
+    let path = |found: &Option<String>, otherwise| crate::next::quoted(found.as_deref().unwrap_or(otherwise));
+    let crl_flag =
+        crl_file.as_ref().map(|it| format!(" --crl-file {}", path(it, "crl.pem"))).unwrap_or_default();
+    let command = format!(
+        "rookery registry authority add mosquitto {owner} --certificate-file {} --admit any --labels {CA_LABEL} \
+         --strict{crl_flag}",
+        path(ca_file, "ca.crt")
+    );
+    let earlier = format!(
+        "if an earlier import added the CA without `--strict`, first run `rookery registry authority remove mosquitto \
+         {owner}`. Its devices keep working, so check `rookery certificate list` for certificates of servers"
+    );
+    let entries = [
+        (
+            ca_file.is_none(),
+            "first save the one CA certificate that directly issued the client certificates as `ca.crt`",
+        ),
+        (*crl_file == Some(None), "first copy the `crlfile` to `crl.pem`"),
+        (crl_file.is_some(), CRL_DIFFERENCES),
+        (
+            *accepts_expired,
+            "with `--strict`, an expired CA provisions no devices, although Mosquitto ignored its dates",
+        ),
+        (true, UNCHECKED),
+        (true, &earlier),
+    ];
+    (command, entries.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect())
 }
 
 /// Reports how to add a device with `rights`, which Mosquitto gave to any new user. The imported rules select only the
