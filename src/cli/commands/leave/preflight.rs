@@ -87,17 +87,31 @@ fn quorum_obstacle(node: &EndpointNode, nodes: &[pb::NodeStatus]) -> Option<Stri
         let alone = if nodes.len() == 1 { "runs alone and " } else { "" };
         return Some(format!("{node} {alone}is the last voter; a cluster needs one"));
     }
+    // A fenced node may be the only one that cannot reach a member. If another voter serves, the cluster has a quorum,
+    // and would have evicted a member that is really gone.
+    let is_cut_off = nodes.iter().any(|it| it.id == node.id && is_fenced(it))
+        && remaining.iter().any(|it| is_working_voter(it));
+    let is_working = |it: &pb::NodeStatus| {
+        is_working_voter(it) || is_cut_off && it.state == "unreachable" && !has_problem(it, "evicted")
+    };
     let has_majority =
-        |set: &[&pb::NodeStatus]| 2 * set.iter().filter(|it| is_working_voter(it)).count() > set.len();
+        |set: &[&pb::NodeStatus]| 2 * set.iter().filter(|it| is_working(it)).count() > set.len();
     if has_majority(&voters) && has_majority(&remaining) {
         return None;
     }
-    let missing: Vec<_> =
-        voters.iter().filter(|it| !is_working_voter(it)).map(|it| it.name.as_str()).collect();
+    let missing: Vec<_> = voters.iter().filter(|it| !is_working(it)).map(|it| it.name.as_str()).collect();
     Some(format!(
         "without {node} the voters would have no quorum; bring {} back first",
         missing.join(" and ")
     ))
+}
+
+fn is_fenced(node: &pb::NodeStatus) -> bool {
+    node.state == "fenced" || has_problem(node, "fenced")
+}
+
+fn has_problem(node: &pb::NodeStatus, kind: &str) -> bool {
+    node.problems.iter().any(|problem| problem.kind == kind)
 }
 
 #[cfg(test)]
@@ -124,6 +138,17 @@ mod tests {
         assert_eq!(obstacle(&["leader", "follower", "follower", "unreachable"]), None);
         assert!(obstacle(&["leader"]).unwrap().contains("last voter"));
         assert!(obstacle(&["leader", "follower", "unreachable"]).unwrap().contains("bring n3 back"));
+    }
+
+    /// A node that was fenced for a broken link could not leave, because it took the other end for dead.
+    #[test]
+    fn a_fenced_node_trusts_the_clusters_view_of_a_member_that_it_cannot_reach() {
+        let node = EndpointNode { id: 1, name: "n1".to_owned() };
+        let mut nodes = voters(&["fenced", "leader", "unreachable"]);
+        assert_eq!(quorum_obstacle(&node, &nodes), None);
+        nodes[2].problems.push(pb::NodeProblem { kind: "evicted".to_owned(), ..Default::default() });
+        assert!(quorum_obstacle(&node, &nodes).is_some());
+        assert!(quorum_obstacle(&node, &voters(&["fenced", "unreachable", "unreachable"])).is_some());
     }
 
     /// Regression: `node leave` removed another member with the same name.
