@@ -80,7 +80,12 @@ fn temporary_names() -> tempfile::Builder<'static, 'static> {
 fn link_into_place(file: &File, path: &Path) -> io::Result<()> {
     let source = format!("{OPEN_FILES}/{}", file.as_raw_fd());
     let link = |name: &Path| Ok(rustix::fs::linkat(CWD, &source, CWD, name, AtFlags::SYMLINK_FOLLOW)?);
-    move_into_place(temporary_names().make_in(parent_of(path), link)?.into_temp_path(), path)?;
+    if is_append_only(parent_of(path)) {
+        // A temporary name could never be removed.
+        link(path)?;
+    } else {
+        move_into_place(temporary_names().make_in(parent_of(path), link)?.into_temp_path(), path)?;
+    }
     // Best effort: a watcher may already have moved the file away.
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     drop(rustix::fs::open(path, flags, Mode::empty()));
@@ -128,6 +133,18 @@ fn open_unnamed(directory: &Path, mode: u32) -> Result<File, Errno> {
 #[cfg(not(target_os = "linux"))]
 fn open_unnamed(_directory: &Path, _mode: u32) -> Result<File, Errno> {
     Err(Errno::NOTSUP)
+}
+
+/// Whether the directory has the attribute of `chattr +a`.
+#[cfg(target_os = "linux")]
+fn is_append_only(directory: &Path) -> bool {
+    rustix::fs::statx(CWD, directory, AtFlags::empty(), rustix::fs::StatxFlags::empty())
+        .is_ok_and(|found| found.stx_attributes.contains(rustix::fs::StatxAttributes::APPEND))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_append_only(_directory: &Path) -> bool {
+    false
 }
 
 fn require_absent(path: &Path) -> io::Result<()> {

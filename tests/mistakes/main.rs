@@ -6,7 +6,13 @@ cases!(commands { all_are_classified, resources, files, membership });
 
 cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values, wildcards_in_rules });
 
-cases!(scripts { secrets_from_pipes, rejoin_with_the_clusters_endpoint, file_watchers, read_only_share });
+cases!(scripts {
+    secrets_from_pipes,
+    rejoin_with_the_clusters_endpoint,
+    file_watchers,
+    append_only_directory,
+    read_only_share
+});
 
 cases!(single_node { quota_record, held_format, recovered_partitions, deleted_certificate_in_use });
 

@@ -3,6 +3,7 @@
 import ctypes
 import os
 import struct
+import subprocess
 
 from nodes import Node
 from stage import HOST, same, succeed
@@ -49,6 +50,20 @@ def file_watchers(stage):
     names = {"backup", "fleet.yaml"}
     same({(name, mask) for name in names for mask in (IN_CLOSE_WRITE, IN_MOVED_TO)} - events, set())
     same({it.name for it in directory.iterdir()}, names)
+
+
+def append_only_directory(stage):
+    """Each backup left a second copy under its temporary name, which nobody could delete."""
+    node, directory = Node(stage).up(), stage.folder / "protected"
+    directory.mkdir()
+    if subprocess.run(["chattr", "+a", directory], check=False).returncode:
+        print("not checked, because chattr +a needs root and a file system with attributes")
+        return
+    try:
+        node.run("backup", "create", directory / "backup")
+        same([it.name for it in directory.iterdir()], ["backup"])
+    finally:
+        subprocess.run(["chattr", "-a", directory], check=True)
 
 
 def read_only_share(stage):
