@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.10.0
   annotations:
-    rookery/checksum: 050dba7da23c9dc4
+    rookery/checksum: ac6e628e5f405ba6
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6

@@ -140,10 +140,12 @@ class ChartValues(unittest.TestCase):
 
     def test_stuck_and_outdated_pods_are_replaced(self):
         spec = render("")["StatefulSet/rookery"]["spec"]
-        self.assertEqual(spec["updateStrategy"], {"type": "RollingUpdate", "rollingUpdate": {}})
+        # A type alone brought deleted pods back in the old revision, and `rollingUpdate` made `OnDelete` patches invalid.
+        self.assertNotIn("updateStrategy", spec)
         pod = spec["template"]["spec"]
         periods = [it["terminationGracePeriodSeconds"] for it in (pod, pod["containers"][0]["livenessProbe"])]
         self.assertEqual(periods, [300, 30])
+        self.assertEqual(variables(spec["template"])["ROOKERY_PRE_STOP_S"], "270")
 
     def test_an_ip_block_that_may_not_see_clients_warns_but_never_fails(self):
         values = "{strictValues: true, networkPolicy: {apiFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]}}"
@@ -151,6 +153,11 @@ class ChartValues(unittest.TestCase):
         for service, warns in cases.items():
             done = template(values, f"--set=api.service.type={service}")
             self.assertEqual((done.returncode, "WARNING: networkPolicy.apiFrom" in done.stdout), (0, warns), service)
+
+    def test_more_voters_than_machines_warn_but_never_fail(self):
+        for voters, warns in {"6, minMachines: 5": True, "5, minMachines: 5": False, "6": False}.items():
+            done = template(f"{{strictValues: true, voters: {{replicas: {voters}}}}}")
+            self.assertEqual((done.returncode, "WARNING: voters.replicas exceeds" in done.stdout), (0, warns), voters)
 
     def test_the_platform_can_assign_the_user(self):
         for flag in ("--set=podUser=platform", "--api-versions=security.openshift.io/v1"):

@@ -38,6 +38,7 @@ voters:
   replicas: 3
   # While fewer machines accept pods, such as during maintenance, a voter stays Pending rather than share a machine.
   # In production, set this to the number of voters, 3 or 5. Your own topologySpreadConstraints replace it.
+  # With more replicas than this, maintenance needs a spare machine.
   minMachines: 1
   # The pod field that names its zone. A partition's replicas are spread across zones. Kubernetes 1.35 and later set
   # this label. On earlier versions, spec.nodeName makes each machine a zone, if its name has at most 63 characters.

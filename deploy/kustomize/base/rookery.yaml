@@ -227,8 +227,6 @@ spec:
   serviceName: rookery-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -308,6 +306,7 @@ spec:
             - {name: ROOKERY_LOG_ONLY, value: "true"}
             - {name: ROOKERY_LOG__FORMAT, value: "json"}
             - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
+            - {name: ROOKERY_PRE_STOP_S, value: "270"}
             - {name: ROOKERY_SECURITY__TLS_CERT, value: "/etc/rookery/tls/tls.crt"}
             - {name: ROOKERY_SECURITY__TLS_KEY, value: "/etc/rookery/tls/tls.key"}
             - {name: ROOKERY_TOKEN_FILE, value: "/etc/rookery/secrets/admin.token"}
@@ -392,8 +391,6 @@ spec:
   serviceName: rookery-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -470,6 +467,7 @@ spec:
             - {name: ROOKERY_LOG_ONLY, value: "true"}
             - {name: ROOKERY_LOG__FORMAT, value: "json"}
             - {name: ROOKERY_NODE__DRAIN_RATE, value: "500"}
+            - {name: ROOKERY_PRE_STOP_S, value: "270"}
             - {name: ROOKERY_SECURITY__TLS_CERT, value: "/etc/rookery/tls/tls.crt"}
             - {name: ROOKERY_SECURITY__TLS_KEY, value: "/etc/rookery/tls/tls.key"}
             - {name: ROOKERY_TOKEN_FILE, value: "/etc/rookery/secrets/admin.token"}

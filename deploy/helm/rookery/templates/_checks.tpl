@@ -80,6 +80,11 @@ true inside a disabled feature, where a wrong value only gets a warning. */ -}}
   {{- include "rookery.report" (list $found (ternary "warnings" "errors" (not $isNew))
       "voters.replicas must be 1, or 3 or more: two voters cannot form a cluster, and tolerate no failure") -}}
 {{- end -}}
+{{- $machines := int $values.voters.minMachines -}}
+{{- if and (gt $machines 1) (gt (int $values.voters.replicas) $machines) (not $values.voters.topologySpreadConstraints) -}}
+  {{- include "rookery.report" (list $found "advice" "voters.replicas exceeds voters.minMachines: with only" $machines
+      "machines, draining one that holds two pods never ends. Keep a spare machine, or lower voters.minMachines") -}}
+{{- end -}}
 {{- if le (int $values.drain.terminationGracePeriodSeconds) 30 -}}
   {{- include "rookery.report" (list $found "warnings"
       "drain.terminationGracePeriodSeconds should be more than 30, or pods may be killed before they have drained") -}}

@@ -9,6 +9,7 @@ replace the chart's variables, because Helm 4 rejects duplicate names. */ -}}
 {{- /* These are variables rather than flags, so that `rookery doctor` in the pod sees them too. */ -}}
 {{- $_ := set $own "ROOKERY_SECURITY__TLS_CERT" "/etc/rookery/tls/tls.crt" -}}
 {{- $_ = set $own "ROOKERY_SECURITY__TLS_KEY" "/etc/rookery/tls/tls.key" -}}
+{{- $_ = set $own "ROOKERY_PRE_STOP_S" (include "rookery.preStopSeconds" $root) -}}
 {{- if include "rookery.isRecent" $root -}}
 {{- /* Without this variable, `rookery doctor` would report the cluster settings below as errors. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__JOIN" (include "rookery.join" $root) -}}

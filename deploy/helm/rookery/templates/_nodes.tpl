@@ -22,8 +22,9 @@ spec:
   serviceName: {{ $full }}-peers
   # The pods must start together, because none is ready until the cluster has a quorum.
   podManagementPolicy: Parallel
-  # Without rollingUpdate, a deleted pod can return in the old revision. The partition is left to the operator.
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
+  {{- with include "rookery.keptUpdateStrategy" (dict "root" $root "name" (print $full .suffix)) }}
+  updateStrategy: {{ . }}
+  {{- end }}
   minReadySeconds: 10
   {{- if $isPersistent }}
   persistentVolumeClaimRetentionPolicy:
@@ -133,7 +134,7 @@ spec:
                   - leave
                   - --if-scaled-down
                   - --rate={{ $values.drain.sessionsPerSecond }}
-                  - --timeout={{ max (sub $grace 30) (div $grace 2) 1 }}
+                  - --timeout={{ include "rookery.preStopSeconds" $root }}
           {{- include "rookery.confined" $root | nindent 10 }}
           {{- with .nodes.resources }}
           resources: {{- toYaml . | nindent 12 }}
@@ -163,4 +164,24 @@ spec:
         name: data
       spec: {{- include "rookery.claim" .nodes.persistence | nindent 8 }}
   {{- end }}
+{{- end -}}
+
+{{- /* How long the preStop hook may drain a node. */ -}}
+{{- define "rookery.preStopSeconds" -}}
+{{- $grace := int .Values.drain.terminationGracePeriodSeconds -}}
+{{- max (sub $grace 30) (div $grace 2) 1 -}}
+{{- end -}}
+
+{{- /* The update strategy is the operator's, so the chart normally omits it. Kubernetes then defaults to a rolling update
+with a partition, without which a deleted pod can return in the old revision. But a three-way merge resets a field that
+the last revision had, and would roll pods that the operator holds back. So this repeats a changed strategy of the
+StatefulSet .name, unless Helm uses server-side apply, which leaves the operator's fields alone. */ -}}
+{{- define "rookery.keptUpdateStrategy" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name -}}
+{{- $strategy := dig "spec" "updateStrategy" dict $live -}}
+{{- $isChanged := or (eq (dig "type" "" $strategy) "OnDelete") (dig "rollingUpdate" "partition" 0 $strategy)
+    (ne (dig "rollingUpdate" "maxUnavailable" 1 $strategy | toString) "1") -}}
+{{- if and $isChanged (not (include "rookery.applier" (dict "root" .root "live" $live))) -}}
+{{- toJson $strategy -}}
+{{- end -}}
 {{- end -}}

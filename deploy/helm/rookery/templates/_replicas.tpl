@@ -43,18 +43,27 @@
 {{- /* Not empty if Kubernetes would set spec.replicas of .live to 1 when a manifest omits the field. Server-side apply
 (Helm 4) does so if Helm is the field's only manager, and a three-way merge (Helm 3) if the last revision had it. */ -}}
 {{- define "rookery.omissionResets" -}}
-{{- $applier := "" -}}
+{{- $applier := include "rookery.applier" . -}}
 {{- $managers := list -}}
 {{- range dig "metadata" "managedFields" list .live -}}
   {{- $fields := dig "fieldsV1" "f:spec" dict . -}}
-  {{- if and (eq .operation "Apply") (hasKey $fields "f:serviceName") }}{{ $applier = .manager }}{{ end -}}
   {{- if hasKey $fields "f:replicas" }}{{ $managers = append $managers .manager }}{{ end -}}
 {{- end -}}
-{{- if and $applier (not (hasPrefix "v3" .root.Capabilities.HelmVersion.Version)) -}}
+{{- if $applier -}}
   {{- if and $managers (not (without $managers $applier)) }}true{{ end -}}
 {{- else if ne (dig "metadata" "annotations" "rookery/replicas-owner" "" .live) "autoscaler" -}}
 true
 {{- end -}}
+{{- end -}}
+
+{{- /* Helm's field manager if this upgrade of the StatefulSet .live uses server-side apply, and otherwise empty. */ -}}
+{{- define "rookery.applier" -}}
+{{- $applier := "" -}}
+{{- range dig "metadata" "managedFields" list .live -}}
+  {{- $fields := dig "fieldsV1" "f:spec" dict . -}}
+  {{- if and (eq .operation "Apply") (hasKey $fields "f:serviceName") }}{{ $applier = .manager }}{{ end -}}
+{{- end -}}
+{{- if not (hasPrefix "v3" .root.Capabilities.HelmVersion.Version) }}{{ $applier }}{{ end -}}
 {{- end -}}
 
 {{- /* The count that keeps all pods of the StatefulSet .name after `kubectl delete --cascade=orphan`. */ -}}
