@@ -14,6 +14,7 @@ use lsm_tree::file::{CURRENT_VERSION_FILE, TABLES_FOLDER};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::files::{damaged_file, evict_from_page_cache, file_error, read_array};
+use super::foreign_files::is_table;
 
 /// A table ends with the checksum (16 bytes), offset (8) and length (8) of its table of contents.
 const FOOTER_BYTES: u64 = 32;
@@ -76,12 +77,15 @@ fn has_valid_footer(path: &Path) -> io::Result<bool> {
     Ok(xxh3_128(&contents) == checksum)
 }
 
-/// The files in `tables/`, whether or not the manifest lists them.
+/// The table files in `tables/`, whether or not the manifest lists them.
 pub(crate) fn list_table_paths(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let tables = directory.join(TABLES_FOLDER);
     match fs::read_dir(&tables) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries.map_err(file_error(&tables))?.map(|entry| Ok(entry?.path())).collect(),
+        entries => {
+            let entries: Vec<_> = entries.map_err(file_error(&tables))?.collect::<io::Result<_>>()?;
+            Ok(entries.into_iter().filter(is_table).map(|entry| entry.path()).collect())
+        }
     }
 }
 

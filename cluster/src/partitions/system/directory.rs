@@ -11,8 +11,8 @@ use crate::partitions::environment::{SalvageSource, SegmentFiles, Tree};
 use crate::partitions::log::ReadableLog;
 use crate::partitions::records::{REPLICA, own_key};
 use crate::storage::files::{file_error, sync_parent};
-use crate::storage::lsm_files;
 use crate::storage::segments::SegmentDirectory;
+use crate::storage::{foreign_files, lsm_files};
 
 const IN_USE: &str = "queues";
 /// The last directory that was set aside.
@@ -21,6 +21,8 @@ const DAMAGED: &str = "queues.damaged";
 const SALVAGING: &str = "queues.salvaging";
 /// A complete salvage that is about to be put to use.
 const SALVAGED: &str = "queues.salvaged";
+/// Entries that other programs left among the files. The node never deletes them.
+const FOREIGN: &str = "queues.foreign";
 const LOG: &str = "log";
 const TREE: &str = "state";
 
@@ -86,6 +88,7 @@ impl QueueFiles {
         if !segments.list()?.is_empty() {
             lsm_files::read_manifest(&directory.join(TREE))?;
         }
+        foreign_files::move_aside(&directory.join(TREE), &self.path(FOREIGN))?;
         let tree = LsmTree::open(&directory.join(TREE), self.budget.clone())?;
         sync_parent(&log).and_then(|()| sync_parent(&directory)).map_err(file_error(&directory))?;
         Ok((Arc::new(segments), Arc::new(tree)))

@@ -361,7 +361,8 @@ fn list(directory: &Path, clean: bool) -> io::Result<Vec<Name>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
-        if clean && path.extension().is_some_and(|extension| extension == "tmp") {
+        let is_temporary = path.extension().is_some_and(|extension| extension == "tmp");
+        if clean && is_temporary && parse(&path.with_extension("snap")).is_some() {
             std::fs::remove_file(&path)?;
         }
         names.extend(parse(&path));
