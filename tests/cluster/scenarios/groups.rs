@@ -95,6 +95,35 @@ fn the_share_of_a_silent_or_leaving_clean_member_goes_to_other_nodes() {
     });
 }
 
+/// Only the publisher's own thread had skipped a busy member at QoS 0.
+#[test]
+fn a_busy_member_on_another_node_is_skipped_at_qos_0() {
+    on_three_nodes(|cluster| {
+        run(async {
+            let site = Site::create(cluster).await;
+            // An MQTT 5 member is busy once it has reached its Receive Maximum.
+            let mut busy = hold(&site, 0, clean(&site), &[0]).await;
+            let mut members = [join(&site, 1, &clean(&site)).await, join(&site, 2, &clean(&site)).await];
+            let mut publisher = site.connect(1, &site.broker).await;
+            let texts: Vec<_> =
+                (0..60).map(|number| format!("{number:0width$}", width = 1 + 100 * number)).collect();
+            for text in &texts {
+                publisher.publish_unacknowledged("jobs", text.as_bytes()).await;
+            }
+            let received = expect_shared(&mut members, &texts).await;
+            assert!(received.iter().all(|message| message.quality == 0 && message.topic == "jobs"));
+            busy.expect_nothing().await;
+
+            // The last member gets the messages although it is busy.
+            for member in &mut members {
+                member.unsubscribe(GROUP).await;
+            }
+            publisher.publish_unacknowledged("jobs", b"last").await;
+            assert_eq!(busy.receive().await.text(), "last");
+        });
+    });
+}
+
 #[test]
 fn a_persistent_group_loses_nothing_when_the_node_of_a_member_is_killed() {
     on_three_nodes(|cluster| {

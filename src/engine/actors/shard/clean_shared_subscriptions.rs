@@ -2,13 +2,14 @@
 //! first is busy or has disconnected.
 //!
 //! The publisher's shard knows only whether its own members have room. The member's shard therefore checks again when
-//! the message arrives, and passes the message on if necessary. A shard keeps only the encoded packet, so the packet
-//! for the next member is rebuilt from it.
+//! the message arrives, and passes the message on if necessary. A QoS 0 message is passed on only instead of being
+//! buffered, so it still arrives at most once. For QoS 1, a shard keeps only the encoded packet, so the packet for the
+//! next member is rebuilt from it.
 
 use std::sync::Arc;
 
 use super::delivery::Room;
-use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
+use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member, encode_plain_for_member};
 use super::held::HeldMessage;
 use super::outbox::Outbox;
 use super::state::ShardState;
@@ -17,11 +18,13 @@ use crate::actors::message::route::SharedSubscriptionTarget;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscription};
 use crate::domain::queue::QueueId;
+use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::window::WindowMessage as _;
 use crate::mqtt::client_side::{ServerPacket, decode_server_packet};
 use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
+use crate::mqtt::version::Version;
 
 /// After this many hops a message waits at a busy member. This bounds the extra work when all members are busy.
 const BUSY_HOPS_MAX: u8 = 2;
@@ -68,12 +71,14 @@ impl CleanSharedSubscriptions<'_> {
     ) -> Option<(usize, Room)> {
         let message = assigned.message;
         let bytes = assigned.name.len() + message.properties.len() + message.payload.bytes().len();
+        // The publisher has already waited for room on the link, and a passed-on message is already in memory. But
+        // nothing slows the sender of passed-on messages, so those with QoS 0 keep to the link's limit.
+        let may_exceed_link = assigned.hops > 0 && message.qos != QoS::AtMostOnce;
         let mut busy = None;
         for (position, member) in group.from(first) {
             let room = match member.node_id.map(|node_id| self.shard.nodes.state(node_id)) {
                 Some((true, true)) => Room::Now,
-                // The publisher has already waited for room on the link, and a passed-on message is already in memory.
-                Some((_, has_room)) if has_room || assigned.hops > 0 => Room::Later,
+                Some((_, has_room)) if has_room || may_exceed_link => Room::Later,
                 Some(_) => Room::Never,
                 None if member.slot.shard == self.shard.number => {
                     self.room_of_member(member.slot.into(), bytes)
@@ -138,7 +143,7 @@ impl CleanSharedSubscriptions<'_> {
         if member.slot.shard != self.shard.number {
             self.shard.batch_for(member.slot.shard).push_assigned(&assigned, Some(member), &mut scratch);
         } else {
-            match encode_for_member(&mut scratch, &assigned, Some(member)) {
+            match encode_for_member(&mut scratch, &assigned, member) {
                 MemberPacket::Plain(payload) => {
                     self.shard.deliver_plain(member.slot.into(), &scratch, &payload)
                 }
@@ -159,6 +164,34 @@ impl CleanSharedSubscriptions<'_> {
             Some((target, Room::Later)) if may_wait => self.shard.deliver_acknowledged(target, frame),
             _ => self.pass_on(target, frame),
         }
+    }
+
+    /// As [`Self::deliver_assigned`], for a member that receives the message with QoS 0.
+    pub(super) fn deliver_assigned_plain(
+        mut self,
+        member: Option<(LocalSlot, Version, SubscriptionOptions)>,
+        assigned: &AssignedMessage<'_>,
+    ) {
+        let (target, message) = (member.map(|(target, ..)| target), assigned.message);
+        let bytes = assigned.name.len() + message.properties.len() + message.payload.bytes().len();
+        let stays = match target.map_or(Room::Never, |target| self.room_of_member(target, bytes)) {
+            Room::Now => true,
+            Room::Later => assigned.hops >= BUSY_HOPS_MAX,
+            Room::Never => assigned.hops >= HOPS_MAX,
+        };
+        if !stays
+            && let Some(group) = self.live_shared_subscription(assigned.group)
+            && self.may_reassign(&group, assigned.name)
+            && self.reassign(&group, target, assigned)
+        {
+            return;
+        }
+        // If the connection cannot take the message either, this counts the drop.
+        let Some((target, version, options)) = member else { return };
+        let mut scratch = std::mem::take(&mut self.shard.scratch);
+        let payload = encode_plain_for_member(&mut scratch, assigned, version, options);
+        self.shard.deliver_plain(target, &scratch, &payload);
+        self.shard.scratch = scratch;
     }
 
     /// Passes the unacknowledged messages of a closed connection on to other members.
@@ -220,8 +253,22 @@ impl CleanSharedSubscriptions<'_> {
         }
         let message = OutgoingMessage::new(packet.payload, properties, packet.qos);
         let message = OutgoingMessage { retain: packet.retain, ..message };
-        let assigned =
-            AssignedMessage { group: group.id, hops: hops + 1, name: packet.topic, message: &message };
+        self.reassign(
+            &group,
+            from,
+            &AssignedMessage { group: group.id, hops, name: packet.topic, message: &message },
+        );
+    }
+
+    /// Sends a message to a member after the one at `from`. Returns whether any member can take the message.
+    #[cold]
+    fn reassign(
+        &mut self,
+        group: &LiveSharedSubscription,
+        from: Option<LocalSlot>,
+        arrived: &AssignedMessage<'_>,
+    ) -> bool {
+        let (hops, assigned) = (arrived.hops, AssignedMessage { hops: arrived.hops + 1, ..*arrived });
         let from = from.map(|from| self.shard.slot(from));
         let before = group.members.iter().position(|it| Some(it.slot) == from && it.node_id.is_none());
         // A slow member's share is spread round-robin. Later hops go to the next member, so that all are tried.
@@ -229,10 +276,10 @@ impl CleanSharedSubscriptions<'_> {
             Some(before) if hops > 0 || before == group.turn() => (before + 1) % group.members.len(),
             _ => group.turn(),
         };
-        if let Some((position, room)) = self.choose(&group, first, &assigned) {
-            group.end_turn(position);
-            self.shard.handle().counters.group_messages_passed_on.add(u64::from(Some(position) != before));
-            self.send_to_member(&group.members[position], room, assigned, None);
-        }
+        let Some((position, room)) = self.choose(group, first, &assigned) else { return false };
+        group.end_turn(position);
+        self.shard.handle().counters.group_messages_passed_on.add(u64::from(Some(position) != before));
+        self.send_to_member(&group.members[position], room, assigned, None);
+        true
     }
 }

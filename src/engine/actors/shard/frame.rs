@@ -8,6 +8,7 @@ use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::domain::queue::QueueId;
+use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::window::WindowMessage;
 use crate::mqtt::packet::publish::{
     SentProperties, TemplateOffsets, encode_publish_head_template, encode_publish_template,
@@ -177,30 +178,64 @@ pub(super) enum MemberPacket {
     Acknowledged(AcknowledgedFrame),
 }
 
-/// Encodes a message for a member of a shared subscription. Without a member, it uses MQTT 5 so that the message can be
-/// reassigned without loss. `message.received` is reused if possible, so its topic must equal `name`.
+/// Encodes a message for a member of a shared subscription, with the QoS that the member receives.
 #[inline]
 pub(super) fn encode_for_member(
     scratch: &mut Vec<u8>,
+    assigned: &AssignedMessage<'_>,
+    member: &ConnectedMember,
+) -> MemberPacket {
+    if is_plain_for(assigned.message, Some(member)) {
+        MemberPacket::Plain(encode_plain_for_member(scratch, assigned, member.version, member.options))
+    } else {
+        MemberPacket::Acknowledged(encode_acknowledged_for_member(scratch, assigned, Some(member)))
+    }
+}
+
+/// Whether a member of a shared subscription receives the message with QoS 0. `None` stands for any member.
+#[inline]
+pub(super) fn is_plain_for(message: &OutgoingMessage<'_>, member: Option<&ConnectedMember>) -> bool {
+    message.qos == QoS::AtMostOnce || member.is_some_and(|member| member.options.qos == QoS::AtMostOnce)
+}
+
+/// Encodes a message with QoS 0 for a member of a shared subscription, like [`encode_plain`].
+#[inline]
+pub(super) fn encode_plain_for_member(
+    scratch: &mut Vec<u8>,
+    &AssignedMessage { name, message, .. }: &AssignedMessage<'_>,
+    version: Version,
+    asked: SubscriptionOptions,
+) -> SharedPayload {
+    let retain = message.retain && asked.retain_as_published;
+    encode_plain(scratch, name, message, &PacketOptions::new(version, asked.identifier), retain)
+}
+
+/// Encodes a message with QoS 1 for a member of a shared subscription. Without a member, it uses MQTT 5 so that the
+/// message can be reassigned without loss. `message.received` is reused if possible, so its topic must equal `name`.
+#[inline]
+pub(super) fn encode_acknowledged_for_member(
+    scratch: &mut Vec<u8>,
     &AssignedMessage { group, hops, name, message }: &AssignedMessage<'_>,
     member: Option<&ConnectedMember>,
-) -> MemberPacket {
+) -> AcknowledgedFrame {
     let (version, asked) =
         member.map_or((Version::V5, QoS::AtLeastOnce.into()), |it| (it.version, it.options));
     let retain = message.retain && (asked.retain_as_published || member.is_none());
-    let options = || PacketOptions::new(version, asked.identifier);
-    if message.qos.min(asked.qos) == QoS::AtMostOnce {
-        return MemberPacket::Plain(encode_plain(scratch, name, message, &options(), retain));
-    }
     let fits = |it: &&ReceivedPacket<'_>| {
         it.has_properties == version.has_properties() && asked.identifier.is_none()
     };
     let mut frame = match message.received.as_ref().filter(fits) {
         Some(packet) => AcknowledgedFrame::received(packet),
-        None => encode_acknowledged(scratch, name, message, &options(), retain),
+        None => encode_acknowledged(
+            scratch,
+            name,
+            message,
+            &PacketOptions::new(version, asked.identifier),
+            retain,
+        ),
     };
     (frame.assigned, frame.group) = (Some((hops, version)), group);
-    MemberPacket::Acknowledged(frame)
+    frame
 }
 
 #[inline]

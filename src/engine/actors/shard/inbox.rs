@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use super::counters::{Counter, ShardCounters};
-use super::frame::{AcknowledgedFrame, MemberPacket, SharedPayload, encode_for_member};
+use super::frame::{AcknowledgedFrame, SharedPayload, encode_acknowledged_for_member, is_plain_for};
 use super::holders::{MemoryVerdict, ShardCensus};
 use super::meter::MeterPage;
 use super::pause::PauseReason;
+use super::plain_assignment::PlainAssignment;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::client_trace::ClientTrace;
 use crate::actors::client_trace::event::TracedClient;
@@ -71,6 +72,8 @@ pub enum Delivery {
     },
     /// A QoS 1 message for a member of a shared subscription. Without a slot, the shard picks a member.
     Assigned(AcknowledgedFrame, Option<LocalSlot>),
+    /// The same with QoS 0.
+    AssignedPlain(PlainAssignment),
 }
 
 impl Delivery {
@@ -82,6 +85,7 @@ impl Delivery {
             Self::Burst { position, targets, .. } => (position.len(), targets.len()),
             Self::Acknowledged { frame, targets } => (frame.head.len(), targets.len()),
             Self::Assigned(frame, _) => (frame.head.len(), 1),
+            Self::AssignedPlain(plain) => (plain.copied_bytes(), 1),
         };
         subscribers * (copied_bytes + DELIVERY_BYTES)
     }
@@ -161,13 +165,14 @@ impl ShardBatch {
         scratch: &mut Vec<u8>,
     ) {
         let target = member.map(|member| LocalSlot::from(member.slot));
-        match encode_for_member(scratch, assigned, member) {
-            MemberPacket::Plain(payload) => self.push_plain(scratch, &payload, &target.into_iter().collect()),
-            MemberPacket::Acknowledged(frame) => {
-                self.shared_bytes += frame.bytes();
-                self.deliveries.push(Delivery::Assigned(frame, target));
-            }
-        }
+        let delivery = if is_plain_for(assigned.message, member) {
+            Delivery::AssignedPlain(PlainAssignment::new(self, assigned, member))
+        } else {
+            let frame = encode_acknowledged_for_member(scratch, assigned, member);
+            self.shared_bytes += frame.bytes();
+            Delivery::Assigned(frame, target)
+        };
+        self.deliveries.push(delivery);
     }
 }
 

@@ -14,7 +14,8 @@
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
 //!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_shared_subscriptions`] and
-//!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues.
+//!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues. A
+//!   [`plain_assignment`] carries a QoS 0 message to a member on another thread.
 //! - [`resumption`] holds back the responses of a resumed session until its backlog has started.
 //! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
@@ -57,6 +58,7 @@ pub mod outbox;
 mod pacing;
 pub mod pause;
 mod persistent_shared_subscriptions;
+mod plain_assignment;
 mod publish_pace;
 mod queueing;
 mod reading;

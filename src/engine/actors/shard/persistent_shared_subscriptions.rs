@@ -359,7 +359,7 @@ impl PersistentSharedSubscriptions<'_> {
         let packet = encode_for_member(
             &mut scratch,
             &AssignedMessage { group, hops: 0, name, message: &message },
-            Some(member),
+            member,
         );
         let sent = match packet {
             MemberPacket::Plain(payload) => {

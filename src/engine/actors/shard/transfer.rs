@@ -129,6 +129,9 @@ impl ShardState {
                 Delivery::Assigned(frame, target) => {
                     self.clean_shared_subscriptions().deliver_assigned(*target, frame)
                 }
+                Delivery::AssignedPlain(plain) => plain.read(&batch.arena, |assigned| {
+                    self.clean_shared_subscriptions().deliver_assigned_plain(plain.member, assigned);
+                }),
             }
             if followed.is_some() {
                 self.end_sample();
