@@ -5,6 +5,7 @@
 //! [`yandex::cloud::iot::devices::v1::Device`]. [`Services`] and [`transport`] run the generated servers. The
 //! crate knows nothing of the product.
 
+pub mod http2;
 mod new_fields;
 mod redact;
 mod server;

@@ -6,9 +6,11 @@
 use std::any::Any;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -20,6 +22,13 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::server::Connected;
 use tonic::transport::{Error, Server};
 use tower::util::BoxCloneService;
+
+use crate::http2::{self, GoAwayScanner};
+
+const LOG_TARGET: &str = "rookery::http2";
+
+/// Anyone who reaches a port can cause connection errors, so at most one is logged as a warning in this time.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The type-erased service that handles all requests of a server.
 pub type HttpService = BoxCloneService<Request<Body>, Response<Body>, Infallible>;
@@ -57,13 +66,34 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 /// An accepted connection, after any TLS handshake.
 pub struct Connection {
     stream: Box<dyn ByteStream>,
+    remote: SocketAddr,
     info: ConnectionInfo,
+    errors: GoAwayScanner,
 }
 
 impl Connection {
     /// Pairs a stream with the metadata about its peer.
-    pub fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, info: ConnectionInfo) -> Self {
-        Self { stream: Box::new(stream), info }
+    pub fn new(
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        remote: SocketAddr,
+        info: ConnectionInfo,
+    ) -> Self {
+        Self { stream: Box::new(stream), remote, info, errors: GoAwayScanner::default() }
+    }
+
+    /// Logs it if the HTTP/2 library ends the connection. The library itself tells only the client.
+    fn note_written(&mut self, written: &[u8]) {
+        static WARNED_AT: Mutex<Option<Instant>> = Mutex::new(None);
+        const MESSAGE: &str = "closed an HTTP/2 connection with an error";
+        let Some((code, reason)) = self.errors.scan(written) else { return };
+        let (remote, error) = (self.remote, http2::error_name(code));
+        let mut warned_at = WARNED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(target: LOG_TARGET, %remote, error, reason, "{MESSAGE}");
+        } else {
+            tracing::debug!(target: LOG_TARGET, %remote, error, reason, "{MESSAGE}");
+        }
     }
 }
 
@@ -91,7 +121,9 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, data)
+        let count = ready!(Pin::new(&mut self.stream).poll_write(context, data))?;
+        self.note_written(&data[..count]);
+        Poll::Ready(Ok(count))
     }
 
     fn poll_write_vectored(
@@ -99,7 +131,14 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         data: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, data)
+        let count = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, data))?;
+        let mut left = count;
+        for slice in data {
+            let written = &slice[..slice.len().min(left)];
+            self.note_written(written);
+            left -= written.len();
+        }
+        Poll::Ready(Ok(count))
     }
 
     fn is_write_vectored(&self) -> bool {

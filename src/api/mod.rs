@@ -5,7 +5,8 @@
 //! [`body`] buffers the request, [`iam`] identifies the caller, [`access`] checks the role, [`consistency`] decides
 //! whether to catch up with the leader, [`validate`] checks the fields, and a handler in [`grpc`] responds. [`error`]
 //! maps failures to status codes. [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`]
-//! adds to the response. Listings and large requests wait in [`admission`] while memory is short.
+//! adds to the response. Listings and large requests wait in [`admission`] while memory is short. Before all that,
+//! [`small_frames`] merges the frames of streamed requests.
 //!
 //! Handlers use these modules:
 //! * [`convert`], [`credential`], [`update_mask`] and [`packed`] convert between API and domain types.
@@ -50,6 +51,7 @@ pub mod request_id;
 mod rest;
 mod revivals;
 pub mod server;
+mod small_frames;
 pub mod sso;
 mod tracing;
 pub mod update_mask;

@@ -1,9 +1,33 @@
-//! The network address of an API caller.
+//! What a handler knows about its caller's connection.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use rookery_proto::transport::ConnectionInfo;
+use rookery_proto::transport::{Connection, ConnectionInfo};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Extensions;
+
+use super::small_frames::{MergingStream, StreamBacklog};
+
+struct ApiConnection {
+    peer: Peer,
+    backlog: Arc<StreamBacklog>,
+}
+
+/// Prepares an accepted stream for the server.
+pub fn connection(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    peer: SocketAddr,
+) -> Connection {
+    let backlog = Arc::default();
+    let stream = MergingStream::new(stream, Arc::clone(&backlog));
+    Connection::new(stream, peer, ConnectionInfo::new(ApiConnection { peer: Peer(peer), backlog }))
+}
+
+/// The backlog of the connection that a request came on.
+pub(super) fn stream_backlog(extensions: &Extensions) -> Arc<StreamBacklog> {
+    ConnectionInfo::get::<ApiConnection>(extensions).map(|it| Arc::clone(&it.backlog)).unwrap_or_default()
+}
 
 /// The caller's address, which the listener attaches to each connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +36,6 @@ pub struct Peer(pub SocketAddr);
 impl Peer {
     /// Reads the address from a request's extensions.
     pub fn of(extensions: &Extensions) -> Option<Self> {
-        ConnectionInfo::get(extensions).copied()
+        ConnectionInfo::get::<ApiConnection>(extensions).map(|it| it.peer)
     }
 }

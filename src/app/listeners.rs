@@ -23,7 +23,6 @@ use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::health::Checks;
 use rookery_engine::verify::certificate;
-use rookery_proto::transport::{Connection, ConnectionInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc, watch};
@@ -39,7 +38,6 @@ use super::parts::ListenerParts;
 use super::setup::certificates::CertificateWatch;
 use super::setup::{descriptors, first_start};
 use crate::api::audit::Auditor;
-use crate::api::peer::Peer;
 use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
 use crate::ops;
@@ -278,7 +276,7 @@ fn serve_api(
             let (transport, peer) = receiver.recv().await?;
             // A connection that cannot be attached is closed.
             if let Ok(stream) = transport.attach() {
-                return Some((Connection::new(stream, ConnectionInfo::new(Peer(peer))), receiver));
+                return Some((api::peer::connection(stream, peer), receiver));
             }
         }
     });

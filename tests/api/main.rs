@@ -10,3 +10,4 @@ mod messages;
 mod queues;
 mod rules;
 mod server_authority;
+mod small_frames;

@@ -53,7 +53,7 @@ struct Follower {
 impl Follower {
     fn serve(self) -> Channel {
         let (client, server) = tokio::io::duplex(1 << 20);
-        let connection = Connection::new(server, ConnectionInfo::new(()));
+        let connection = Connection::new(server, ([127, 0, 0, 1], 0).into(), ConnectionInfo::new(()));
         let incoming = stream::iter([connection]).chain(stream::pending()).boxed();
         let service = HttpService::new(RaftServer::new(self));
         tokio::spawn(transport::serve(Server::builder(), service, incoming, pending().boxed()));

@@ -169,7 +169,8 @@ impl Acceptor {
         let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
         let (admission, received) = (Arc::clone(&self.admission), ReceivedBytes::default());
         let info = PeerInfo { identity, binding, remote, admission, received: received.clone() };
-        Ok(Connection::new(PeerStream { stream, refused, received, _slot: slot }, ConnectionInfo::new(info)))
+        let stream = PeerStream { stream, refused, received, _slot: slot };
+        Ok(Connection::new(stream, remote, ConnectionInfo::new(info)))
     }
 }
 

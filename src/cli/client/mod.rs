@@ -51,6 +51,10 @@ use super::output::{note, remark};
 /// The default address of the API.
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
 
+/// `h2` closes a connection whose unread small frames exceed a share of this window, as when a pager holds up a stream
+/// of responses. The stream window still limits the unread data.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+
 /// The default data directory of `serve`.
 const DEFAULT_DATA_DIR: &str = "rookery-data";
 
@@ -401,7 +405,8 @@ fn endpoint(
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| argument_error(format!("must be HOST:PORT: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .timeout(CALL_TIMEOUT);
+        .timeout(CALL_TIMEOUT)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     if scheme == "http" {
         return Ok((endpoint, None));
     }

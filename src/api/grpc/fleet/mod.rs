@@ -22,7 +22,7 @@ mod warnings;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use rookery_engine::domain::token::ApiAction;
 use rookery_proto::rookery::fleet::v1::{self as pb, fleet_service_server::FleetService};
 use tokio::sync::mpsc;
@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::author::Author;
 use super::call::{Backend, accept};
 use crate::api::access::Caller;
-use crate::api::peer::Peer;
+use crate::api::peer::{self, Peer};
 
 /// Maximum number of responses buffered for a slow client before backpressure applies.
 const ANSWERS_MAX: usize = 256;
@@ -70,7 +70,8 @@ impl FleetService for FleetApi {
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
         // The API's timeout runs until the response starts, so return the stream immediately and work in a separate
         // task.
-        tokio::spawn(stream::run(self.backend.clone(), author, request.into_inner(), answers).boxed());
+        let requests = peer::stream_backlog(request.extensions()).track(request.into_inner()).boxed();
+        tokio::spawn(stream::run(self.backend.clone(), author, requests, answers).boxed());
         Ok(Response::new(Box::pin(ReceiverStream::new(answered))))
     }
 

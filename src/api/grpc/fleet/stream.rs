@@ -1,13 +1,13 @@
 //! Reads the options of an `Apply` call, and runs the call. With `no_revive`, a dry run of all objects comes first, so
 //! that the last object can still prevent the first change.
 
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::ANSWERS_MAX;
 use super::apply::{self, Answers, ApplyRequests};
@@ -21,14 +21,9 @@ use crate::api::validate::FieldViolation;
 const BUFFERED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Applies each object and sends its result, until the request stream ends or the client disconnects.
-pub(super) async fn run(
-    backend: Backend,
-    author: Author,
-    mut requests: Streaming<pb::ApplyRequest>,
-    answers: Answers,
-) {
+pub(super) async fn run(backend: Backend, author: Author, mut requests: ApplyRequests, answers: Answers) {
     let applied = async {
-        let first = requests.message().await?;
+        let first = requests.try_next().await?;
         let missing = || Status::invalid_argument("options: must come first");
         let options = first.and_then(|first| first.options).ok_or_else(missing)?;
         backend.catalog.until_fleet_format().await.map_err(|format| {
@@ -42,7 +37,7 @@ pub(super) async fn run(
             reject_revivals(&backend, &author, &options, replay(buffered.clone()), &answers).await?;
             replay(buffered)
         } else {
-            requests.boxed()
+            requests
         };
         apply::run(backend, author, options, requests, answers.clone()).boxed().await
     };
@@ -63,9 +58,9 @@ async fn check_kept_labels(backend: &Backend, keys: &[String]) -> Result<(), Api
 }
 
 /// Reads all requests. They are kept in encoded form, which is several times smaller.
-async fn buffer(mut requests: Streaming<pb::ApplyRequest>) -> Result<Vec<Vec<u8>>, Status> {
+async fn buffer(mut requests: ApplyRequests) -> Result<Vec<Vec<u8>>, Status> {
     let (mut buffered, mut bytes) = (Vec::new(), 0);
-    while let Some(request) = requests.message().await? {
+    while let Some(request) = requests.try_next().await? {
         bytes += request.encoded_len() + size_of::<Vec<u8>>();
         if bytes > BUFFERED_BYTES_MAX {
             return Err(Status::resource_exhausted(format!(
