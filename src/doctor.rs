@@ -1,7 +1,9 @@
 //! `rookery doctor`: checks a machine and a configuration before, or while, a node runs on it.
 //!
 //! Each check reports its finding and, for a problem, the consequence and the fix. The checks change nothing: fsync
-//! latency is measured on an unnamed temporary file.
+//! latency is measured on an unnamed temporary file. [`kernel`] finds the kernel settings that limit connections.
+
+mod kernel;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -77,6 +79,7 @@ pub async fn run(sources: &Sources, format: Format) -> Result<(), CliError> {
             let mut findings = examine(&config);
             findings.extend(membership(&config).await);
             findings.push(system_clock(&config.node.data_dir));
+            findings.push(kernel::check(config.limits.connections_max as u64));
             findings
         }
         Err(problems) => vec![finding("configuration", CheckStatus::Problem, problems.to_string())],
@@ -118,6 +121,8 @@ fn examine(config: &Config) -> Vec<CheckResult> {
         certificate(config),
     ];
     findings.extend(compaction_bytes.err().filter(|_| data_dir.is_dir()).as_ref().map(unreadable_manifest));
+    let unsupported = config::unsupported_file_system(data_dir);
+    findings.extend(unsupported.map(|text| finding("file system", CheckStatus::Warning, text)));
     findings.extend(catalog(data_dir));
     findings.extend(rsa_certificate(config));
     findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));
@@ -350,14 +355,14 @@ fn validity(file: &Path, identity: &ServerIdentity) -> CheckResult {
     if let Some(problem) = key.cert.first().and_then(problem) {
         return finding(name, CheckStatus::Problem, format!("{file} {problem}"));
     }
-    let mut cas = chain::required_cas(&key.cert, system_roots::current);
+    let mut cas = chain::required_cas(&key.cert, system_roots::current, now).into_iter();
     if let Some((problem, subject)) = cas.find_map(|ca| problem(ca).zip(chain::subject(ca))) {
         let text = format!(
             "{file}: a CA certificate {problem} ({subject}); clients that depend on it will reject the server"
         );
         return finding(name, CheckStatus::Warning, text);
     }
-    let expiry = ChainExpiry::of(identity, system_roots::current);
+    let expiry = ChainExpiry::of(identity, system_roots::current, now);
     let left = expiry.at.duration_since(now).unwrap_or_default();
     let verdict = if left < CERTIFICATE_SOON { CheckStatus::Warning } else { CheckStatus::Good };
     let cause =

@@ -79,7 +79,7 @@ pub use proposer::Proposer;
 pub use reader::{ReadError, StateReader};
 pub use recovery::recover::{Recovered, unsafe_new_cluster};
 pub use recovery::stopped::{MemberIdentity, StoppedNode};
-pub use storage::files::{create_directory, sync_parent, unused_path, write_atomically};
+pub use storage::files::{block_in_place, create_directory, sync_parent, unused_path, write_atomically};
 pub use storage::identity::check_unlocked;
 pub use storage::log_store::cached_log_bytes;
 pub use storage::ownership::FileOwner;

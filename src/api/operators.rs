@@ -99,8 +99,8 @@ pub trait Operators: Send + Sync + 'static {
     fn mqtts_port(&self) -> Option<u16>;
 
     /// The PEM certificates that this node's clients should trust, without any other content of the CA file. Empty if
-    /// the operator supplies the server certificate. Blocks on disk I/O.
-    fn server_authority(&self) -> String;
+    /// the operator supplies the server certificate.
+    fn server_authority(&self) -> BoxFuture<'_, String>;
 
     /// The number of subscriptions in a space, across all nodes.
     fn subscriptions(&self, space: &SpaceId) -> u64;

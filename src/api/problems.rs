@@ -22,6 +22,8 @@ pub enum ProblemKind {
     DiskSlow,
     /// A write does not complete.
     DiskStalled,
+    /// Access to a certificate, a secret or a log hangs.
+    FileStalled,
     /// Free space is below the reserve of the catalog, or of the queues.
     DiskFull,
     /// A read or write failed.
@@ -51,6 +53,7 @@ impl ProblemKind {
             Self::PeerUnreachable => "peer_unreachable",
             Self::DiskSlow => "disk_slow",
             Self::DiskStalled => "disk_stalled",
+            Self::FileStalled => "file_stalled",
             Self::DiskFull => "disk_full",
             Self::StorageFailed => "storage_failed",
             Self::StorageDamaged => "storage_damaged",
@@ -69,6 +72,7 @@ impl ProblemKind {
             Self::Lagging
                 | Self::PeerUnreachable
                 | Self::DiskSlow
+                | Self::FileStalled
                 | Self::ClockOffset
                 | Self::PasswordOverload
         );

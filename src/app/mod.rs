@@ -9,12 +9,14 @@
 //!   the components, [`time_sync`] obtains the cluster time, the [`pause_recorder`] records downtime, and
 //!   [`listeners`] opens the ports.
 //! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
+//!   [`file_access`] keeps a hanging file from blocking the node.
 //! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts. The rounds of [`listening`]
 //!   advance the clock by which devices become silent.
 //! * Reloading, draining and shutdown: [`lifecycle`].
 
 mod answers;
 mod backends;
+mod file_access;
 mod history;
 mod lifecycle;
 mod listeners;
@@ -235,7 +237,7 @@ pub async fn start(
     ));
     peers.serve(&environment.dispatcher);
     let runtime = service.handle().clone();
-    let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config.node.drain_rate);
+    let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config);
     let drain = Arc::new(drain);
     let node = (&store, &environment, &drain);
     let conditions = answer_questions(&peers, release, node, token, audit_log, config)?;
@@ -294,7 +296,7 @@ fn authentication(
 ) -> Result<(Arc<PasswordVerifier>, Authenticator), NodeStartError> {
     let budget = Arc::clone(&foundation.shards[0].budget);
     let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default(), budget)?);
-    let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
+    let throttle = Arc::new(Throttle::new(ThrottleSettings::within(config.limits.connect_timeout())));
     let authenticator = Authenticator::new(store.catalog(), Arc::clone(&verifier), throttle);
     let anonymous = config.security.anonymous.as_ref().map(|access| setup::anonymous::start(access, service));
     Ok((verifier, authenticator.auditing(audit_log.clone()).with_anonymous(anonymous.transpose()?)))

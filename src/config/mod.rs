@@ -6,12 +6,14 @@
 //!
 //! Reading order: [`settings`] declares the keys. `file` and [`environment`] read the sources, `value` converts each
 //! value to its key's type, and [`raw`] merges them. [`validate`] and [`listen`] check the result.
-//! [`anonymous`] reads the password of anonymous clients. [`confinement`] explains errors under systemd.
+//! [`anonymous`] reads the password of anonymous clients. [`confinement`] explains errors under systemd, and
+//! [`file_system`] those on an unsuitable file system.
 
 mod anonymous;
 mod confinement;
 mod environment;
 mod file;
+mod file_system;
 mod listen;
 mod raw;
 mod settings;
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 pub use anonymous::AnonymousAccess;
 pub use confinement::Confinement;
+pub use file_system::unsupported_file_system;
 use ipnet::IpNet;
 pub use raw::{Flags, Sources};
 use rookery_engine::domain::placement::StorageSettings;
@@ -284,6 +287,13 @@ pub fn collector_is_named() -> bool {
 /// Whether this process runs in the container image.
 pub fn is_container() -> bool {
     environment::is_container(&environment::variables())
+}
+
+/// How long a supervisor's hook drains the node before the stop signal. This is not a setting, so that a chart can pass
+/// it to earlier releases too.
+pub fn pre_stop_time() -> Duration {
+    let seconds = std::env::var("ROOKERY_PRE_STOP_S").ok().and_then(|text| text.trim().parse::<u32>().ok());
+    Duration::from_secs(seconds.unwrap_or_default().into())
 }
 
 /// `DEVICE:INODE` of the journal stream, if systemd started this process or one of its ancestors.

@@ -62,6 +62,7 @@ impl Secrets {
 /// This node's encryption keys.
 pub(crate) struct KeyRing {
     path: PathBuf,
+    /// Never locked during disk I/O, so that known keys work while the disk hangs.
     known: Mutex<Vec<Key>>,
 }
 
@@ -82,10 +83,11 @@ impl KeyRing {
         Self { path, known: Mutex::default() }
     }
 
-    /// Merges the key file and `others` into the ring, and returns all keys. Blocks on disk I/O.
+    /// Merges the key file and `others` into the ring, and returns all keys. Blocks on disk I/O. Calls must not
+    /// overlap.
     pub fn merge(&self, others: &[Bytes]) -> Result<Vec<Bytes>, KeyRingError> {
         let failed = |error| KeyRingError::File { path: self.path.clone(), error };
-        let mut known = self.known.lock();
+        let known = self.known.lock().clone();
         let text = match fs::read_to_string(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.map_err(failed)?,
@@ -96,7 +98,7 @@ impl KeyRing {
             .collect::<Option<_>>()
             .ok_or_else(|| failed(io::Error::other("a line is not a valid key")))?;
         let mut all = saved.clone();
-        for key in known.iter().cloned().chain(others.iter().take(KEYS_MAX).filter_map(|it| key_of(it))) {
+        for key in known.into_iter().chain(others.iter().take(KEYS_MAX).filter_map(|it| key_of(it))) {
             if !all.contains(&key) {
                 all.push(key);
             }
@@ -104,8 +106,9 @@ impl KeyRing {
         if all != saved {
             self.write(&all).map_err(failed)?;
         }
-        *known = all;
-        Ok(known.iter().map(|key| Bytes::copy_from_slice(&key[..])).collect())
+        let keys = all.iter().map(|key| Bytes::copy_from_slice(&key[..])).collect();
+        *self.known.lock() = all;
+        Ok(keys)
     }
 
     /// Replaces the key file atomically.

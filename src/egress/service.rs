@@ -31,6 +31,8 @@ pub struct Egress {
     /// Private networks in which any editor may configure targets.
     allow_networks: Arc<[IpNet]>,
     keys: Arc<KeyRing>,
+    /// Held during a merge, so that a hanging key file occupies only one thread.
+    merging: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Egress {
@@ -46,6 +48,7 @@ impl Egress {
             store,
             allow_networks: allow_networks.into(),
             keys: Arc::new(KeyRing::new(key_file)),
+            merging: Arc::default(),
         }
     }
 
@@ -66,8 +69,12 @@ impl Egress {
 
     /// Merges encryption keys into this node's key ring, and returns all keys.
     pub async fn merge_keys(&self, others: Vec<Bytes>) -> Result<Vec<Bytes>, KeyRingError> {
-        let keys = Arc::clone(&self.keys);
-        tokio::task::spawn_blocking(move || keys.merge(&others)).await.unwrap_or(Err(KeyRingError::Missing))
+        let (keys, merging) = (Arc::clone(&self.keys), Arc::clone(&self.merging).lock_owned().await);
+        let merged = tokio::task::spawn_blocking(move || {
+            let _merging = merging;
+            keys.merge(&others)
+        });
+        merged.await.unwrap_or(Err(KeyRingError::Missing))
     }
 
     /// Exchanges encryption keys with all other nodes. Returns whether any key exists, and whether a majority of the

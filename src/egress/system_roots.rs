@@ -1,16 +1,17 @@
 //! The CAs of the operating system. They are read on first use, and again on request or after a failed verification.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rookery_engine::clock;
+use rookery_engine::store::block_in_place;
 use rustls::RootCertStore;
 
 /// Failed verifications cause at most one read in this time.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-static ROOTS: LazyLock<Mutex<Arc<RootCertStore>>> = LazyLock::new(|| Mutex::new(Arc::new(read().0)));
+static ROOTS: OnceLock<Mutex<Arc<RootCertStore>>> = OnceLock::new();
 
 /// Why the system's CAs could not be read completely.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +24,11 @@ pub enum SystemRootsError {
 
 /// The CAs in use. The pointer changes only if the CAs do.
 pub fn current() -> Arc<RootCertStore> {
-    Arc::clone(&ROOTS.lock())
+    Arc::clone(&roots().lock())
+}
+
+fn roots() -> &'static Mutex<Arc<RootCertStore>> {
+    ROOTS.get().unwrap_or_else(|| block_in_place(|| ROOTS.get_or_init(|| Mutex::new(Arc::new(read().0)))))
 }
 
 /// Reads the CAs again. Blocks.
@@ -42,7 +47,7 @@ pub fn reload() -> Result<(), SystemRootsError> {
         store.roots.splice(..0, previous.roots.iter().cloned());
     }
     if store.roots != previous.roots {
-        *ROOTS.lock() = Arc::new(store);
+        *roots().lock() = Arc::new(store);
     }
     result
 }

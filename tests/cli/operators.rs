@@ -373,8 +373,16 @@ fn the_doctor_looks_at_the_machine_and_finds_what_is_wrong() {
     let findings: Value = serde_json::from_slice(&well.stdout).expect("JSON");
     let names: Vec<&str> =
         findings.as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap()).collect();
-    let expected =
-        ["configuration", "descriptors", "data directory", "disk space", "disk sync", "certificate", "clock"];
+    let expected = [
+        "configuration",
+        "descriptors",
+        "data directory",
+        "disk space",
+        "disk sync",
+        "certificate",
+        "clock",
+        "kernel",
+    ];
     assert_eq!(names, expected);
 
     let tree = std::path::Path::new(&directory).join("raft/queues/state");
@@ -387,7 +395,7 @@ fn the_doctor_looks_at_the_machine_and_finds_what_is_wrong() {
     let ill = doctor(&["--join", "nowhere.invalid:8550"]);
     assert_eq!(ill.status.code(), Some(1));
     let complaint = text(&ill.stderr);
-    assert!(complaint.contains("1 of 8 checks found a problem"), "{complaint}");
+    assert!(complaint.contains("1 of 9 checks found a problem"), "{complaint}");
     assert!(text(&ill.stdout).contains("nowhere.invalid"));
     let wrong = doctor(&["--mqtts", "nonsense"]);
     assert!(text(&wrong.stdout).contains("listen.mqtts") && !wrong.status.success());

@@ -3,6 +3,7 @@
 //!
 //! The files are read as text (see [`tokens`]); nothing is built, so the suite runs in seconds.
 
+mod blocking;
 mod cases;
 mod circles;
 mod format_gates;

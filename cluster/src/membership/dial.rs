@@ -13,6 +13,7 @@ use tonic::{Code, Status};
 use super::proof::{JoinSecret, SecretDiffers};
 use crate::pki::SessionBinding;
 use crate::transport::dial::introduction_channel;
+use crate::transport::resolver;
 
 /// The timeout for a DNS lookup, and for a hello request including its connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,9 +63,9 @@ impl Dialer {
 
     /// The socket addresses of a host and port.
     pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, DialError> {
-        let found = timeout(HELLO_TIMEOUT, tokio::net::lookup_host(address)).await;
+        let found = timeout(HELLO_TIMEOUT, resolver::resolve(address)).await;
         let found = found.map_err(|_elapsed| DialError::Timeout(HELLO_TIMEOUT))?;
-        Ok(found.map_err(DialError::Resolve)?.take(RESOLVED_MAX).collect())
+        Ok(found.map_err(DialError::Resolve)?.into_iter().take(RESOLVED_MAX).collect())
     }
 
     /// Asks the node at an address to identify itself. The proof in the response is verified.

@@ -18,6 +18,7 @@ use crate::interface::error::ClusterStartError;
 use crate::interface::formats::Release;
 use crate::interface::options::FoundingVeto;
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, PeerPkiError};
+use crate::storage::files::block_in_place;
 use crate::storage::identity::new_cluster_id;
 use crate::storage::join_request;
 
@@ -186,7 +187,7 @@ impl Joining<'_> {
             match response {
                 Err(error) => reason = format!("{address}: {error}"),
                 Ok(response) if response.request_used && !renewed => {
-                    join_request::discard(self.data_dir)?;
+                    block_in_place(|| join_request::discard(self.data_dir))?;
                     // Retry at the same member with a new request ID.
                     renewed = true;
                     asked.pop();
@@ -215,7 +216,7 @@ impl Joining<'_> {
         Ok(JoinRequest {
             name: label.name.clone(),
             address: label.address.clone(),
-            request_id: join_request::load_or_create(self.data_dir)?.into(),
+            request_id: block_in_place(|| join_request::load_or_create(self.data_dir))?.into(),
             certificate_request: certificate_request.to_vec().into(),
             version: self.release.version.clone(),
             never_votes: me.never_votes,

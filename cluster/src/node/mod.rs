@@ -51,7 +51,7 @@ use crate::partitions::{self, PartitionOptions, PartitionOwner, Partitions};
 use crate::proposer::Proposer;
 use crate::proposer::queue::Gate;
 use crate::reader::StateReader;
-use crate::storage::files::io_error;
+use crate::storage::files::{block_in_place, io_error};
 use crate::transport::ask;
 use crate::transport::server::PeerServer;
 use compaction::LogMeasurements;
@@ -332,7 +332,7 @@ impl<R: Replica> ClusterNode<R> {
             let snapshots =
                 self.shared.local_member.get().map(|local_member| Arc::clone(&local_member.snapshots));
             let path = snapshots.and_then(|snapshots| snapshots.current_path());
-            match path.map(std::fs::File::open) {
+            match block_in_place(|| path.map(std::fs::File::open)) {
                 Some(Ok(file)) => return Ok((index, file)),
                 // A newer snapshot has replaced it in the meantime.
                 Some(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {}

@@ -16,6 +16,7 @@ use crate::node::shared::{ProcessResources, SharedNode};
 use crate::node::{shutdown_snapshot, starting};
 use crate::pki::{self, PeerCredentials};
 use crate::proposer::queue::Gate;
+use crate::storage::files::block_in_place;
 
 /// Free space is measured and the status updated this often.
 const TICK: Duration = Duration::from_secs(1);
@@ -175,7 +176,7 @@ async fn become_member(
     credentials: PeerCredentials,
 ) -> Result<(), ClusterStartError> {
     let tls = pki::tls::member_server(&credentials).map_err(starting::unusable(shared))?;
-    let identity = starting::settle(&resources.data_dir, &credentials)?;
+    let identity = block_in_place(|| starting::settle(&resources.data_dir, &credentials))?;
     let taking = Arc::clone(shared);
     let taken = tokio::task::spawn_blocking(move || starting::take(&taking, &identity, Some(credentials)));
     taken.await.unwrap_or_else(|panic| Err(ClusterStartError::Raft { reason: panic.to_string() }))?;
@@ -266,7 +267,7 @@ async fn watch_generation(
             _ = attempts.changed() => if attempts.borrow_and_update().failure.is_some() {
                 snapshot_not_before = Instant::now() + SNAPSHOT_RETRY;
             },
-            _ = tick.tick() => { shared.guard.refresh(); }
+            _ = tick.tick() => shared.guard.refresh_in_background(),
             request = requests.recv() => match request {
                 None | Some(SupervisorRequest::Shutdown) => return GenerationEnd::Shutdown,
                 Some(SupervisorRequest::Snapshot(wanted)) => {

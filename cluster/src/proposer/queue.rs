@@ -189,7 +189,7 @@ impl<T> CommandQueue<T> {
             Gate::Shut(reason) => {
                 // While the storage waits for space, an error that states the free space is more helpful.
                 if reason == UnavailableReason::DiskFull {
-                    self.guard.refresh();
+                    self.guard.refresh_in_background();
                     self.guard.check().map_err(storage_full)?;
                 }
                 return Err(ProposeError::Unavailable { reason, outcome: CommandOutcome::NotApplied });

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
 
+use super::files::block_in_place;
 use crate::interface::disk_space::{DiskProbe, DiskReserve};
 
-/// Within this margin above the reserve, free space is measured for every command.
+/// Within this margin above the reserve, every command requests a measurement.
 const NEAR_BYTES: u64 = 16 * 1024 * 1024;
 
 /// How much of the reserve a command may use when the disk is nearly full.
@@ -19,14 +21,39 @@ pub(crate) enum Importance {
 }
 
 /// Keeps a reserve of free space. Between two measurements the accepted bytes are subtracted from the last one.
+///
+/// `statvfs` blocks on a hanging network file system, so regular measurements run on the thread `disk-space`.
 pub(crate) struct DiskGuard {
-    probe: Arc<dyn DiskProbe>,
-    path: PathBuf,
+    space: Arc<MeasuredSpace>,
+    /// Wakes the measuring thread, which ends when this sender is dropped.
+    requests: SyncSender<()>,
     reserve_bytes: u64,
     /// The size of the newest snapshot. The queues leave as much room for the next one.
     pub(crate) snapshot_bytes: Arc<AtomicU64>,
+}
+
+/// The last known space of a file system.
+struct MeasuredSpace {
+    probe: Arc<dyn DiskProbe>,
+    path: PathBuf,
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
+}
+
+impl MeasuredSpace {
+    /// When measuring fails the last value stays, because a failing `statvfs` says nothing about space and the next
+    /// write will show a real problem.
+    fn update(&self) {
+        match self.probe.measure(&self.path) {
+            Ok(space) => {
+                self.free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
+            }
+            Err(error) => {
+                tracing::warn!(path = %self.path.display(), %error, "cannot measure free disk space");
+            }
+        }
+    }
 }
 
 /// Free space is below the reserve.
@@ -43,14 +70,22 @@ impl DiskGuard {
         path: &Path,
         reserve_bytes: Option<u64>,
     ) -> std::io::Result<DiskGuard> {
-        let space = probe.measure(path)?;
-        Ok(DiskGuard {
+        let first = probe.measure(path)?;
+        let space = Arc::new(MeasuredSpace {
             probe,
             path: path.to_owned(),
-            reserve_bytes: DiskReserve::new(space.total_bytes, reserve_bytes, None, 0).catalog_bytes,
+            free_bytes: AtomicU64::new(first.free_bytes),
+            total_bytes: AtomicU64::new(first.total_bytes),
+        });
+        let ((requests, requested), measured) = (sync_channel(1), Arc::clone(&space));
+        std::thread::Builder::new()
+            .name("disk-space".to_owned())
+            .spawn(move || requested.iter().for_each(|()| measured.update()))?;
+        Ok(DiskGuard {
+            space,
+            requests,
+            reserve_bytes: DiskReserve::new(first.total_bytes, reserve_bytes, None, 0).catalog_bytes,
             snapshot_bytes: Arc::default(),
-            free_bytes: AtomicU64::new(space.free_bytes),
-            total_bytes: AtomicU64::new(space.total_bytes),
         })
     }
 
@@ -61,27 +96,23 @@ impl DiskGuard {
 
     /// Free bytes as last known.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.free_bytes.load(Ordering::Relaxed)
+        self.space.free_bytes.load(Ordering::Relaxed)
     }
 
     /// The size of the file system as last known; a volume may be enlarged.
     pub(crate) fn total_bytes(&self) -> u64 {
-        self.total_bytes.load(Ordering::Relaxed)
+        self.space.total_bytes.load(Ordering::Relaxed)
     }
 
-    /// Measures again. When measuring fails the last value stays, because a failing `statvfs` says nothing about space
-    /// and the next write will show a real problem.
+    /// Measures again, and returns the free bytes. The calling task waits for the disk.
     pub(crate) fn refresh(&self) -> u64 {
-        match self.probe.measure(&self.path) {
-            Ok(space) => {
-                self.free_bytes.store(space.free_bytes, Ordering::Relaxed);
-                self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
-            }
-            Err(error) => {
-                tracing::warn!(path = %self.path.display(), %error, "cannot measure free disk space");
-            }
-        }
+        block_in_place(|| self.space.update());
         self.free_bytes()
+    }
+
+    /// Requests a measurement without waiting for the result.
+    pub(crate) fn refresh_in_background(&self) {
+        let _already_requested = self.requests.try_send(());
     }
 
     /// Fails if the last known free space is below the reserve.
@@ -98,17 +129,17 @@ impl DiskGuard {
         if free_bytes >= reserve_bytes { Ok(()) } else { Err(BelowReserve { free_bytes, reserve_bytes }) }
     }
 
-    /// Accepts or rejects a write of `bytes`. Measures free space first if it is close to the reserve.
+    /// Accepts or rejects a write of `bytes`. Never waits for the disk.
     pub(crate) fn admit(&self, bytes: u64, importance: Importance) -> Result<(), BelowReserve> {
         if self.reserve_bytes == 0 {
             return Ok(());
         }
         if self.free_bytes() < self.reserve_bytes.saturating_add(NEAR_BYTES) {
-            self.refresh();
+            self.refresh_in_background();
         }
         self.check_for(importance)?;
         let take = |free: u64| Some(free.saturating_sub(bytes));
-        let _previous = self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let _previous = self.space.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         Ok(())
     }
 }

@@ -7,8 +7,19 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::interface::error::ClusterStartError;
+
+/// Runs rare disk I/O from synchronous code that a task may call. The runtime's other tasks move to another thread
+/// meanwhile, so a hanging disk stops only the caller. A single-threaded runtime cannot do that, so connection threads
+/// must not call this.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
 
 /// Writes `bytes` to a temporary file next to `path`, syncs, renames, syncs the directory.
 ///

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::interface::error::ClusterStartError;
 use crate::pki::PeerIdentity;
-use crate::storage::files::{create_directory, io_error, write_atomically};
+use crate::storage::files::{block_in_place, create_directory, io_error, write_atomically};
 
 /// The format of a directory that every release can open.
 const FIRST_IDENTITY_FORMAT: u32 = 1;
@@ -114,7 +114,7 @@ impl IdentityFile {
         let mut changed = content.clone();
         change(&mut changed);
         if changed != *content {
-            save(&self.data_dir, &changed)?;
+            block_in_place(|| save(&self.data_dir, &changed))?;
             *content = changed;
         }
         Ok(content.clone())

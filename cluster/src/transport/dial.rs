@@ -70,7 +70,7 @@ fn dial_at<'a>(target: &'a DialTarget, address: &'a str) -> BoxFuture<'a, io::Re
 
 async fn connect(address: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut failure = io::Error::from(io::ErrorKind::NotFound);
-    for address in tokio::net::lookup_host(address).await? {
+    for address in super::resolver::resolve(address).await? {
         match connect_to(address, source).await {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,

@@ -4,7 +4,7 @@
 //! decides which nodes may call, and [`refusal`] encodes the rejections that a caller must act on. [`dial`] opens
 //! connections, falling back to a member's last source address ([`origins`]), and [`channels`] caches them. [`ask`]
 //! carries the application's requests between nodes. [`arrivals`] tells a slow sender from a silent one.
-//! [`removal_probe`] asks whether this node is still admitted.
+//! [`removal_probe`] asks whether this node is still admitted. [`resolver`] looks up names.
 
 pub(crate) mod admission;
 pub(crate) mod arrivals;
@@ -14,6 +14,7 @@ pub(crate) mod dial;
 pub(crate) mod origins;
 pub(crate) mod refusal;
 pub(crate) mod removal_probe;
+pub(crate) mod resolver;
 pub(crate) mod server;
 #[cfg(test)]
 pub(crate) mod test_ports;
@@ -42,8 +43,12 @@ const FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// several megabytes would make a busy connection on a slow link look dead.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 32 * 1024;
-/// The HTTP/2 connection window, shared by all calls on a connection.
-const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// The HTTP/2 connection window. `h2` charges each unread DATA frame up to 256 bytes against half of this window, and
+/// then closes the connection, so the window must cover a stream window full of the smallest messages. It allocates
+/// nothing: the stream windows limit the unread data, and a peer keeps only a few streams open on a connection.
+const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
+// The smallest gRPC message has five bytes.
+const _: () = assert!(STREAM_WINDOW_BYTES / 5 * 256 <= CONNECTION_WINDOW_BYTES / 2);
 
 /// Sets the socket options of a peer connection, at either end.
 fn configure(stream: &TcpStream) -> io::Result<()> {

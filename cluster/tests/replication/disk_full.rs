@@ -46,8 +46,37 @@ async fn below_the_reserve_writes_are_refused_until_space_returns() {
     assert!(register.contains(4));
 
     probe.0.store(500 * MIB, Ordering::SeqCst);
-    node.propose(command(3, 8)).await.unwrap();
     until(&node, |status| status.state == NodeState::Leader).await;
+    node.propose(command(3, 8)).await.unwrap();
     assert!(node.snapshot_now().await.is_ok());
+    node.shutdown().await;
+}
+
+/// Blocks while the test holds the lock, and counts the calls.
+#[derive(Default)]
+struct HangingDiskProbe(tokio::sync::Mutex<()>, AtomicU64);
+
+impl DiskProbe for HangingDiskProbe {
+    fn measure(&self, _path: &Path) -> std::io::Result<DiskSpace> {
+        self.1.fetch_add(1, Ordering::SeqCst);
+        drop(self.0.blocking_lock());
+        Ok(DiskSpace { free_bytes: 2 * MIB, total_bytes: 1024 * MIB })
+    }
+}
+
+/// Raft's threads and every proposer had called `statvfs`, which blocks on a hanging network file system.
+#[tokio::test]
+async fn a_hanging_measurement_blocks_no_proposal() {
+    let (dir, probe) = (tempfile::tempdir().unwrap(), Arc::new(HangingDiskProbe::default()));
+    let mut guarded = options(dir.path());
+    guarded.reserve_bytes = Some(MIB);
+    guarded.disk_probe = Arc::clone(&probe) as Arc<dyn DiskProbe>;
+    let (node, _) = start(guarded).await;
+    let (hang, calls_before) = (probe.0.lock().await, probe.1.load(Ordering::SeqCst));
+    for number in 0..20 {
+        node.propose(command(number, 8)).await.unwrap();
+    }
+    assert!(probe.1.load(Ordering::SeqCst) <= calls_before + 1);
+    drop(hang);
     node.shutdown().await;
 }

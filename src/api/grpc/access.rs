@@ -1,7 +1,6 @@
 //! `rookery.admin.v1.AccessService`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::name::check_name;
@@ -54,9 +53,7 @@ impl AccessService for AccessApi {
         request: Request<pb::GetServerAuthorityRequest>,
     ) -> Result<Response<pb::ServerAuthority>, Status> {
         accept(request)?;
-        let operators = Arc::clone(&self.backend.operators);
-        let reading = tokio::task::spawn_blocking(move || operators.server_authority());
-        let certificate = reading.await.map_err(|_| Status::internal("the certificate could not be read"))?;
+        let certificate = self.backend.operators.server_authority().await;
         Ok(Response::new(pb::ServerAuthority { certificate }))
     }
 

@@ -26,6 +26,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::RENAME_REFUSED,
     &WarningKind::DUPLICATE_NODE_NAME,
     &WarningKind::QUOTAS_DIFFER,
+    &WarningKind::DRAIN_RATE_TOO_LOW,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
     &WarningKind::SILENCE_UNCHECKED,
@@ -130,6 +131,21 @@ impl WarningKind {
         russian: [
             "Клиенты, достигшие лимита",
             "Увеличьте названный параметр на всех узлах или измените клиента. Все случаи покажет `rookery refused`.",
+        ],
+    };
+
+    /// A node has more sessions than it can drain at the configured rate within its grace period.
+    pub const DRAIN_RATE_TOO_LOW: Self = Self {
+        code: "drain_rate_too_low",
+        english: [
+            "A stop would exceed the drain rate",
+            "Raise node.drain_rate, or allow more time: node.grace_period_s with the supervisor's stop timeout, or the chart's \
+             drain.terminationGracePeriodSeconds.",
+        ],
+        russian: [
+            "При остановке скорость отключения клиентов будет превышена",
+            "Увеличьте node.drain_rate или время остановки: node.grace_period_s вместе с тайм-аутом службы либо \
+             drain.terminationGracePeriodSeconds в чарте.",
         ],
     };
 

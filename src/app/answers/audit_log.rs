@@ -7,6 +7,7 @@ use rookery_proto::rookery::admin::v1::{
 };
 
 use crate::api::convert::{nanoseconds, timestamp};
+use crate::app::file_access;
 
 /// Reads the records of this node.
 ///
@@ -26,8 +27,9 @@ pub async fn list(
         only_failed: request.failed,
         limit: usize::try_from(request.limit).unwrap_or_default(),
     };
-    let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;
-    let records = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let directory = log.directory().to_owned();
+    let records =
+        file_access::run(&directory, move || log.read(&query)).await.map_err(|error| error.to_string())?;
     Ok(ListAuditRecordsResponse {
         records: records.into_iter().map(record).collect(),
         ..ListAuditRecordsResponse::default()

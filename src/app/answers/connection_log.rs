@@ -9,6 +9,7 @@ use rookery_proto::rookery::admin::v1::{
 };
 
 use crate::api::convert::{nanoseconds, timestamp};
+use crate::app::file_access;
 
 /// Reads the records of this node.
 ///
@@ -20,8 +21,9 @@ pub async fn list(
 ) -> Result<ListConnectionLogResponse, String> {
     let log = environment.event_log.records.clone();
     let query = query(environment, request);
-    let reading = tokio::task::spawn_blocking(move || log.read(&query)).await;
-    let records = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let directory = log.directory().to_owned();
+    let records =
+        file_access::run(&directory, move || log.read(&query)).await.map_err(|error| error.to_string())?;
     let records = records.into_iter().map(record).collect();
     Ok(ListConnectionLogResponse { records, ..ListConnectionLogResponse::default() })
 }

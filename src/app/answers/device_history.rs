@@ -17,6 +17,7 @@ use rookery_proto::rookery::node::v1 as pb;
 
 use super::connection_log::folder_filter;
 use crate::api::convert::{nanoseconds, timestamp};
+use crate::app::file_access;
 
 /// Maximum records to scan. A device's last session may be followed by hours of rejections, one per second.
 const RECORDS_MAX: usize = 10_000;
@@ -42,8 +43,9 @@ pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Resul
         levels: Vec::new(),
         limit: RECORDS_MAX,
     };
-    let reading = tokio::task::spawn_blocking(move || (log.read(&query), log.oldest_after_rotation())).await;
-    let (records, oldest) = reading.map_err(|error| error.to_string())?;
+    let directory = log.directory().to_owned();
+    let (records, oldest) =
+        file_access::run(&directory, move || (log.read(&query), log.oldest_after_rotation())).await;
     let records = records.map_err(|error| error.to_string())?;
     let log_begins_at = oldest.map(|record| timestamp(Timestamp::from_nanoseconds(record.at_ns)));
     let refused = refused_clients::newest(REFUSED_MAX, |client| {

@@ -185,7 +185,7 @@ impl NodeAnswers {
                 answer::Answer::Rebalancing(self.conditions.rebalancer.is_in_pool())
             }
             question::Question::Trust(asked) => {
-                answer::Answer::Trust(self.conditions.trust.answer(&asked).map_err(unavailable)?)
+                answer::Answer::Trust(self.conditions.trust.answer(asked).await.map_err(unavailable)?)
             }
             question::Question::HoldsToken(hash) => {
                 answer::Answer::HoldsToken(self.conditions.token.is(&hash))
@@ -227,8 +227,9 @@ impl NodeAnswers {
                 let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
                 let (environment, store) = (Arc::clone(&self.environment), Arc::clone(&self.store));
                 let identities = Arc::clone(&self.conditions.identities);
+                let drain = Arc::clone(&self.conditions.drain);
                 let collecting = tokio::task::spawn_blocking(move || {
-                    warnings::collect(&environment, &store, &identities, &query, &backlogs)
+                    warnings::collect(&environment, &store, &identities, &drain, &query, &backlogs)
                 });
                 answer::Answer::Warnings(collecting.await.map_err(unavailable)?)
             }

@@ -9,6 +9,7 @@ use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
 use crate::api::warnings::{clients, dropped, spool};
+use crate::app::lifecycle::drain::Drain;
 use crate::diagnosis::language::Language;
 
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
@@ -16,6 +17,7 @@ pub fn collect(
     environment: &Environment,
     store: &Store,
     identities: &Identities,
+    drain: &Drain,
     query: &AskWarnings,
     backlogs: &[Backlog],
 ) -> NodeWarnings {
@@ -33,6 +35,9 @@ pub fn collect(
         spool::add_lag(&mut notices, &catalog, &environment.spaces.spool_pacing);
     }
     name_conflicts(store, &mut warnings, &mut notices);
+    if let Some(detail) = drain.rate_shortfall() {
+        notices.add(&WarningKind::DRAIN_RATE_TOO_LOW, Affected::Cluster, 0, &detail);
+    }
     if *store.limits_tried().borrow() {
         for (key, own, cluster) in store.configured_limits().differences(catalog.limits()) {
             let detail = format!("quotas.{key} is {own} on this node and {cluster} in the cluster");

@@ -25,6 +25,7 @@ use zeroize::Zeroizing;
 
 use crate::api::convert::timestamp;
 use crate::api::operators::{Match, MemberChange, Operators, Overview};
+use crate::app::file_access;
 use crate::app::monitor::serving;
 use crate::app::setup::first_start;
 use crate::app::topic_options;
@@ -153,8 +154,12 @@ impl Operators for ClusterOperators {
         self.mqtts_port.get().copied()
     }
 
-    fn server_authority(&self) -> String {
-        self.own_certificates.as_deref().map(joint::trusted).unwrap_or_default()
+    fn server_authority(&self) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let Some(directory) = &self.own_certificates else { return String::new() };
+            let owned = directory.clone();
+            file_access::run(directory, move || joint::trusted(&owned)).await
+        })
     }
 
     fn backup(&self) -> BoxFuture<'_, Result<(u64, std::fs::File), String>> {

@@ -1,6 +1,6 @@
 //! Takes the node out of service: refuses new sessions, transfers leadership, and ends its sessions at a bounded rate,
-//! so that the fleet moves without a reconnect storm. Can also end only some sessions, to spread clients over new
-//! nodes.
+//! so that the fleet moves without a reconnect storm. A stopping node raises the rate as far as its grace period
+//! requires. Can also end only some sessions, to spread clients over new nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,9 @@ use rookery_engine::store::{ClusterMember, MemberRole, Store};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
+
+use crate::config::{self, Config};
 
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::drain";
@@ -39,6 +41,9 @@ const STEPS_PER_SECOND: u32 = 50;
 /// Maximum sessions read from the catalog at a time.
 const LISTED_MAX: usize = 5_000;
 
+/// The end of the grace period is left for the last connections to close: a tenth, but at most this long.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Drains a node, one drain at a time.
 pub struct Drain {
     store: Arc<Store>,
@@ -46,6 +51,8 @@ pub struct Drain {
     runtime: Handle,
     /// Sessions ended per second by default.
     rate: u32,
+    /// The grace period, and the time of a supervisor's hook before it.
+    stop_time: Duration,
     running: Mutex<Option<JoinHandle<()>>>,
     shedding: Mutex<Option<JoinHandle<()>>>,
     /// The last note that was logged.
@@ -53,10 +60,32 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Drains run on `runtime`, and end `rate` sessions per second by default.
-    pub fn new(store: Arc<Store>, environment: Arc<Environment>, runtime: Handle, rate: u32) -> Self {
+    /// Drains run on `runtime`.
+    pub fn new(store: Arc<Store>, environment: Arc<Environment>, runtime: Handle, config: &Config) -> Self {
+        let (rate, stop_time) =
+            (config.node.drain_rate, config.node.grace_period.saturating_add(config::pre_stop_time()));
         let (running, shedding, note) = Default::default();
-        Self { store, environment, runtime, rate, running, shedding, note }
+        Self { store, environment, runtime, rate, stop_time, running, shedding, note }
+    }
+
+    /// Describes the shortfall if a stop would now have to exceed the configured rate.
+    pub fn rate_shortfall(&self) -> Option<String> {
+        let (sessions, covered) =
+            (sessions_left(&self.environment), sessions_within(self.rate, self.stop_time));
+        (sessions > covered && self.has_successor()).then(|| {
+            format!(
+                "{sessions} sessions, but node.drain_rate {} covers only {covered} in the {} s of a stop",
+                self.rate,
+                self.stop_time.as_secs()
+            )
+        })
+    }
+
+    /// Whether another node can take the clients.
+    fn has_successor(&self) -> bool {
+        let own_node = u64::from(own_node(&self.environment));
+        let serves = |member: &ClusterMember| member.node_id != own_node && member.epoch.is_some();
+        self.store.members().borrow().iter().any(serves)
     }
 
     /// Logs a progress note from the caller of the drain, unless it repeats the previous note. The caller may be a
@@ -77,18 +106,17 @@ impl Drain {
             let (store, environment) = (Arc::clone(&self.store), Arc::clone(&self.environment));
             *running = Some(self.runtime.spawn(async move {
                 give_up_leadership(&store).await;
-                end_sessions(&environment, rate).await;
+                end_sessions(&environment, Pace::of(rate)).await;
             }));
         }
         sessions_left(&self.environment)
     }
 
     /// Drains before shutdown, if another node can take the clients. Returns when all clients have disconnected, or
-    /// when this node loses its lease. Drops `handover` as soon as no transfer of leadership is under way.
-    pub async fn finish(&self, handover: oneshot::Sender<()>) {
-        let own_node = u64::from(own_node(&self.environment));
-        let serves = |member: &ClusterMember| member.node_id != own_node && member.epoch.is_some();
-        if !self.store.members().borrow().iter().any(serves) || !self.environment.lease.is_valid() {
+    /// when this node loses its lease. Drops `handover` as soon as no transfer of leadership is under way. The last
+    /// session is ended by `deadline`.
+    pub async fn finish(&self, handover: oneshot::Sender<()>, deadline: Instant) {
+        if !self.has_successor() || !self.environment.lease.is_valid() {
             return;
         }
         if let Some(running) = self.running.lock().take() {
@@ -100,7 +128,7 @@ impl Drain {
         let _ = timeout(LEADERSHIP_MAX, give_up_leadership(&self.store)).await;
         drop(handover);
         tokio::select! {
-            () = end_sessions(&self.environment, self.rate) => {}
+            () = end_sessions(&self.environment, Pace { deadline: Some(deadline), ..Pace::of(self.rate) }) => {}
             () = until_empty_or_fenced(&self.environment) => {}
         }
     }
@@ -139,6 +167,17 @@ impl Drain {
             self.environment.gate.set_draining(false);
         }
     }
+}
+
+/// The part of the grace period in which a stopping node paces its disconnects.
+pub fn drain_time(grace_period: Duration) -> Duration {
+    grace_period - (grace_period / 10).min(CLOSING_TIME_MAX)
+}
+
+/// How many sessions a stop can end at `rate`.
+fn sessions_within(rate: u32, grace_period: Duration) -> u64 {
+    let (sessions, every) = step(rate);
+    (drain_time(grace_period).div_duration_f64(every) as u64).saturating_mul(sessions as u64)
 }
 
 fn own_node(environment: &Environment) -> u32 {
@@ -226,6 +265,8 @@ fn close(environment: &Environment, id: SessionId, reason: CloseReason) {
 struct Pace {
     sessions: usize,
     steps: Interval,
+    /// The steps grow if that is needed to end all sessions by then.
+    deadline: Option<Instant>,
 }
 
 impl Pace {
@@ -236,7 +277,14 @@ impl Pace {
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Delay the first step too: it may directly follow the last step of a drain that this one replaces.
         steps.reset();
-        Pace { sessions, steps }
+        Pace { sessions, steps, deadline: None }
+    }
+
+    /// How many of the `left` sessions to end in this step.
+    fn step_size(&self, left: u64) -> usize {
+        let Some(deadline) = self.deadline else { return self.sessions };
+        let steps_left = (deadline - Instant::now()).div_duration_f64(self.steps.period()) as u64 + 1;
+        self.sessions.max(usize::try_from(left.div_ceil(steps_left)).unwrap_or(usize::MAX))
     }
 }
 
@@ -255,9 +303,10 @@ async fn end_paced(environment: &Environment, ids: &[SessionId], pace: &mut Pace
     let mut ids = ids.iter();
     loop {
         pace.steps.tick().await;
+        let size = pace.step_size(sessions_left(environment));
         let catalog = environment.catalog.view();
         let are_left = ids.by_ref().filter(|id| catalog.session(**id).is_some());
-        let step: Vec<SessionId> = are_left.take(pace.sessions).copied().collect();
+        let step: Vec<SessionId> = are_left.take(size).copied().collect();
         drop(catalog);
         if step.is_empty() {
             return;
@@ -267,8 +316,7 @@ async fn end_paced(environment: &Environment, ids: &[SessionId], pace: &mut Pace
 }
 
 /// Ends the node's sessions, some in each step, until none is left.
-async fn end_sessions(environment: &Environment, rate: u32) {
-    let mut pace = Pace::of(rate);
+async fn end_sessions(environment: &Environment, mut pace: Pace) {
     while sessions_left(environment) > 0 {
         // Sessions that are still open from the previous round are asked to end again.
         let ids = sessions_here(environment, LISTED_MAX);
@@ -280,6 +328,27 @@ async fn end_sessions(environment: &Environment, rate: u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A drain that outlasted the grace period had left the remaining clients without a DISCONNECT.
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_keeps_the_rate_while_it_suffices_and_otherwise_spreads_the_sessions_evenly() {
+        let grace_period = Duration::from_secs(10);
+        let covered = sessions_within(500, grace_period);
+        assert_eq!(covered, 4400);
+        for (sessions, largest_step) in [(covered - 100, 10), (10 * covered, 102), (200_000, 460)] {
+            let deadline = Instant::now() + drain_time(grace_period);
+            let (mut pace, mut left) = (Pace { deadline: Some(deadline), ..Pace::of(500) }, sessions);
+            while left > 0 {
+                pace.steps.tick().await;
+                let size = pace.step_size(left);
+                assert!(size <= largest_step, "{size} of {sessions} in one step");
+                left = left.saturating_sub(size as u64);
+            }
+            assert!(Instant::now() <= deadline + Duration::from_millis(1), "{sessions}");
+        }
+        assert_eq!(sessions_within(500, Duration::ZERO), 0);
+        assert!(sessions_within(100_000, Duration::MAX) > 0);
+    }
 
     #[test]
     fn no_second_has_more_sessions_than_the_rate_and_few_have_less() {

@@ -1,14 +1,18 @@
 //! SIGHUP: reloads or reopens files while the node keeps running.
 
 use std::convert::Infallible;
+use std::path::Path;
 
 use rookery_egress::system_roots;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::app::RunningNode;
+use crate::app::{RunningNode, file_access};
 
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::renewal";
+
+/// Stands in for a path, because the library that reads the CAs chooses the files.
+const SYSTEM_ROOTS: &str = "the system's CAs";
 
 /// SIGHUP, as sent by scripts that rotate logs or renew certificates.
 pub struct HangUps(Signal);
@@ -33,7 +37,7 @@ impl HangUps {
             node.listeners.reload_certificates();
             node.environment.event_log.records.reopen();
             node.listeners.audit_log.reopen();
-            drop(tokio::task::spawn_blocking(reload_system_roots));
+            node.service.spawn(file_access::run(Path::new(SYSTEM_ROOTS), reload_system_roots));
         }
     }
 }

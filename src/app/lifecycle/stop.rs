@@ -14,6 +14,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::drain::drain_time;
 use crate::app::RunningNode;
 use crate::logging;
 
@@ -25,6 +26,9 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// How often the number of open connections is polled while they end.
 const POLL: Duration = Duration::from_millis(20);
+
+/// How long shutdown waits beyond the grace period for connections that are being closed.
+const LATE_CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// How long shutdown waits for other nodes to take the messages in flight to them.
 const SENT_MAX: Duration = Duration::from_secs(2);
@@ -79,13 +83,14 @@ impl RunningNode {
     /// Stops the node. In a cluster it is drained first. Returns whether every client was disconnected within `grace`.
     pub async fn stop(mut self, grace: Duration) -> bool {
         let start = Instant::from(clock::monotonic());
-        let deadline = start + grace;
+        let (deadline, drained_by) = (start + grace, start + drain_time(grace));
+        let connections = open_connections(&self.environment);
         self.environment.gate.stop();
         self.listeners.close_mqtt();
         // Take a last sample while clients are still connected. A panic only leaves a short gap in the charts.
         let history = Arc::clone(&self.history);
         let _ =
-            timeout_at(deadline, tokio::task::spawn_blocking(move || history.sample(Duration::ZERO))).await;
+            timeout_at(drained_by, tokio::task::spawn_blocking(move || history.sample(Duration::ZERO))).await;
         // The snapshot runs alongside the drain, but does not compete with the transfer of leadership.
         let (handover, handed_over) = oneshot::channel();
         let store = Arc::clone(&self.store);
@@ -94,18 +99,20 @@ impl RunningNode {
             store.begin_shutdown_snapshot(start + snapshot_wait(grace)).await;
         };
         let snapshot_begun = self.service.spawn(begin_snapshot.boxed());
-        let _ = timeout_at(deadline, self.drain.finish(handover)).await;
+        let _ = timeout_at(drained_by, self.drain.finish(handover, drained_by)).await;
         for shard in self.environment.shards.iter() {
             shard.control(Control::CloseAll(CloseReason::ShuttingDown));
         }
         let clean = timeout_at(deadline, all_closed(&self.environment)).await.is_ok();
+        // Even a node that is late tells its clients before their threads stop.
+        let _ = tokio::time::timeout(LATE_CLOSE_MAX, all_closed(&self.environment)).await;
         // The last messages and wills of the clients must reach the other nodes before this one reports that it has
         // stopped, and the devices' last activity must reach the log. An unreachable node does not delay the shutdown.
         let activity = self.environment.space_actors.flush_activity(&self.environment.catalog);
         let _ = tokio::time::timeout(SENT_MAX, futures::future::join(all_sent(&self.store), activity)).await;
         self.outputs.stop().await;
         self.store.queues().hand_over().await;
-        tracing::info!(target: LOG_TARGET, clean, "MQTT clients are disconnected");
+        tracing::info!(target: LOG_TARGET, clean, connections, "MQTT clients are disconnected");
         self.listeners.close_others().await;
         let _ = snapshot_begun.await;
         let store = self.store;
@@ -146,9 +153,12 @@ async fn all_sent(store: &Store) {
     }
 }
 
+fn open_connections(environment: &Environment) -> u64 {
+    environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum()
+}
+
 async fn all_closed(environment: &Environment) {
-    let open = || environment.shards.iter().map(|shard| shard.counters.connections_open.get()).sum::<u64>();
-    while open() > 0 {
+    while open_connections(environment) > 0 {
         tokio::time::sleep(POLL).await;
     }
 }

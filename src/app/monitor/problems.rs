@@ -14,6 +14,7 @@ use rookery_proto::rookery::admin::v1::NodeProblem;
 
 use super::{disk, serving};
 use crate::api::problems::ProblemKind;
+use crate::app::file_access;
 
 /// Finds the problems of this node.
 pub struct NodeMonitor {
@@ -64,6 +65,7 @@ impl NodeMonitor {
         add(ProblemKind::ReplicaDiverged, self.conflicting_replicas());
         add(ProblemKind::ForeignCluster, self.store.foreign_cluster_warning(&self.data_dir));
         add(ProblemKind::DiskSlow, disk_health.slow());
+        add(ProblemKind::FileStalled, file_access::stalled());
         add(ProblemKind::PeerUnreachable, self.unreachable_peers());
         add(ProblemKind::ClockOffset, clock::offset_ms().and_then(describe_offset));
         add(ProblemKind::PasswordOverload, self.password_overload());

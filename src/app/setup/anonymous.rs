@@ -29,10 +29,9 @@ pub fn start(access: &AnonymousAccess, service: &Threads) -> Result<Arc<Anonymou
 async fn reload(access: AnonymousAccess, mut file: SecretFile, login: Arc<AnonymousLogin>) {
     loop {
         tokio::time::sleep(FILE_POLL_INTERVAL).await;
-        if !file.has_changed() {
-            continue;
-        }
-        match access.read_password() {
+        let access = access.clone();
+        let Some(password) = file.read_if_changed(move |_| access.read_password()).await else { continue };
+        match password {
             Ok(password) => {
                 login.set_password(&password);
                 tracing::info!("reloaded security.anonymous_password_file");

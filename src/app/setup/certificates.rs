@@ -4,9 +4,10 @@
 //! The files are polled and compared, not watched: that notices a file that is written in place, one that is replaced,
 //! and a link that points elsewhere (as Kubernetes renews secrets), on every file system.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rookery_egress::system_roots;
@@ -19,6 +20,7 @@ use zeroize::Zeroizing;
 
 use super::first_start;
 use super::secret_file::FILE_POLL_INTERVAL;
+use crate::app::file_access;
 use crate::config::Config;
 use crate::pki::chain::ChainExpiry;
 use crate::pki::server_key::{self, ServerKey};
@@ -55,7 +57,7 @@ impl CertificateState {
     }
 
     fn note_chain(&self, identity: &ServerIdentity) {
-        let expiry = ChainExpiry::of(identity, system_roots::current);
+        let expiry = ChainExpiry::of(identity, system_roots::current, clock::system_time());
         *self.chain.lock() = Some(expiry);
     }
 
@@ -105,6 +107,8 @@ pub struct CertificateWatch {
     certificate_state: Arc<CertificateState>,
     /// The certificate in use.
     identity: ServerIdentity,
+    /// The validity period of `identity`.
+    validity: Option<Validity>,
     /// The names that the certificate must cover, if the node issued it.
     names: ServerNames,
     /// Digest of the files when they were last loaded.
@@ -136,6 +140,7 @@ impl CertificateWatch {
             config,
             listeners,
             certificate_state,
+            validity: identity.key().cert.first().and_then(Validity::of),
             identity,
             names,
             used,
@@ -151,44 +156,44 @@ impl CertificateWatch {
 
     /// Runs as long as the node. Notifying `now` triggers a check at once.
     pub async fn run(mut self, now: Arc<Notify>) {
-        let mut polls = tokio::time::interval(POLL_INTERVAL);
-        polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (certificate, _) = first_start::certificate_files(&self.config);
+        let (mut checked_at, mut is_asked) = (None::<Instant>, false);
         loop {
-            let is_asked = tokio::select! {
-                _ = polls.tick() => false,
-                () = now.notified() => true,
-                () = self.until_outdated() => {
-                    polls.reset();
-                    false
+            let is_due = is_asked || checked_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
+            (self, checked_at) = file_access::run(&certificate, move || {
+                if is_due || self.is_outdated() {
+                    self.check(is_asked);
+                    return (self, Some(clock::monotonic()));
                 }
-            };
-            self.poll(clock::system_time(), is_asked);
-            if self.is_copy_outdated || is_asked {
-                self.update_copy(&self.identity.clone());
-            }
-            if is_asked {
-                self.note_authority();
-            }
-            // The system's CAs may have changed.
-            self.certificate_state.note_chain(&self.identity);
-            self.log_refusal(clock::system_time());
+                (self, checked_at)
+            })
+            .await;
+            is_asked = tokio::time::timeout(FILE_POLL_INTERVAL, now.notified()).await.is_ok();
         }
     }
 
-    /// Waits until the files have new content. This must be noticed quickly, because CLI commands in the pod trust only
-    /// these files. Also returns when the certificate becomes invalid: it may have been issued before the cluster time
+    fn check(&mut self, is_asked: bool) {
+        self.poll(clock::system_time(), is_asked);
+        if self.is_copy_outdated || is_asked {
+            self.update_copy(&self.identity.clone());
+        }
+        if is_asked {
+            self.note_authority();
+        }
+        // The system's CAs may have changed.
+        self.certificate_state.note_chain(&self.identity);
+        self.log_refusal(clock::system_time());
+    }
+
+    /// Whether the files have new content. This must be noticed quickly, because CLI commands in the pod trust only
+    /// these files. Also true when the certificate becomes invalid: it may have been issued before the cluster time
     /// was known.
-    async fn until_outdated(&self) {
+    fn is_outdated(&self) -> bool {
         let is_new =
             |held| Some(held) != self.used && self.refused.is_none_or(|(refused, _)| refused != held);
-        let validity = self.identity.key().cert.first().and_then(Validity::of).filter(|_| !self.has_reported);
-        loop {
-            tokio::time::sleep(FILE_POLL_INTERVAL).await;
-            let is_invalid = validity.is_some_and(|it| it.problem(clock::system_time()).is_some());
-            if is_invalid || content(&self.config).is_some_and(is_new) {
-                return;
-            }
-        }
+        let is_invalid = |validity: Validity| validity.problem(clock::system_time()).is_some();
+        !self.has_reported && self.validity.is_some_and(is_invalid)
+            || content(&self.config).is_some_and(is_new)
     }
 
     /// Records whether the cluster's CA may still replace the CA of the current certificate.
@@ -200,8 +205,7 @@ impl CertificateWatch {
 
     /// Logs once that the certificate in use has expired or is not valid yet.
     fn log_refusal(&mut self, now: SystemTime) {
-        let validity = self.identity.key().cert.first().and_then(Validity::of);
-        let problem = validity.and_then(|validity| validity.problem(now));
+        let problem = self.validity.and_then(|validity| validity.problem(now));
         if let Some(problem) = problem.as_ref().filter(|_| !self.has_reported) {
             tracing::error!(target: LOG_TARGET, "the server's certificate {problem}: clients refuse it");
         }
@@ -282,6 +286,7 @@ impl CertificateWatch {
             }
         }
         self.certificate_state.note(&identity);
+        self.validity = identity.key().cert.first().and_then(Validity::of);
         self.identity = identity;
         Ok(())
     }
@@ -289,10 +294,10 @@ impl CertificateWatch {
     /// Updates the certificate that the local CLI pins. A failure blocks neither the start nor a renewal.
     fn update_copy(&mut self, identity: &ServerIdentity) {
         let directory = first_start::own_certificates(&self.config);
-        let updated = match self.config.security.tls {
+        let updated = file_access::track(&directory, || match self.config.security.tls {
             Some(_) => presented::save(&directory, identity),
             None => presented::remove(&directory),
-        };
+        });
         if let Some(error) = updated.as_ref().err().filter(|_| !self.is_copy_outdated) {
             tracing::warn!(
                 target: LOG_TARGET,
@@ -322,10 +327,11 @@ impl CertificateWatch {
 /// A digest of all certificate and key files; `None` if the main certificate or its key cannot be read.
 fn content(config: &Config) -> Option<[u8; 32]> {
     let (certificate, key) = first_start::certificate_files(config);
-    let main = [certificate, key].into_iter().map(|file| std::fs::read(file).ok());
+    let read = |file: &PathBuf| file_access::track(file, || std::fs::read(file));
+    let main = [certificate, key].into_iter().map(|file| read(&file).ok());
     let rsa = config.security.tls_rsa.iter().flat_map(|(certificate, key)| [certificate, key]);
     let mut digest = Sha256::new();
-    for bytes in main.chain(rsa.map(|file| Some(std::fs::read(file).unwrap_or_default()))) {
+    for bytes in main.chain(rsa.map(|file| Some(read(file).unwrap_or_default()))) {
         let bytes = Zeroizing::new(bytes?);
         digest.update((bytes.len() as u64).to_le_bytes());
         digest.update(&bytes[..]);

@@ -23,8 +23,8 @@ use super::threads::Threads;
 use super::token_file::{HeldToken, TokenFile};
 use crate::api::access::hash_secret;
 use crate::api::grpc::token::fresh_secret;
-use crate::app::NodeStartError;
-use crate::config::{Config, Confinement, NODE_NAME_BYTES_MAX};
+use crate::app::{NodeStartError, file_access};
+use crate::config::{Config, Confinement, NODE_NAME_BYTES_MAX, unsupported_file_system};
 use crate::pki::{self, ServerIdentity, ServerNames, ServerPkiError, joint, names};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -50,11 +50,12 @@ pub fn prepare_data_dir(path: &Path) -> Result<(), NodeStartError> {
     create().map_err(|error| data_dir_error(path, error))
 }
 
-/// Names the systemd setting that blocks access, or else the user that needs access, which is not obvious in a
-/// container.
+/// Names the systemd setting or the file system that blocks access, or else the user that needs access, which is not
+/// obvious in a container.
 pub(super) fn data_dir_error(path: &Path, error: io::Error) -> NodeStartError {
     let what = format!("data directory {}", path.display());
-    if let Some(advice) = Confinement::detect().and_then(|unit| unit.data_dir_advice(path, &error)) {
+    let of_systemd = || Confinement::detect().and_then(|unit| unit.data_dir_advice(path, &error));
+    if let Some(advice) = of_systemd().or_else(|| unsupported_file_system(path)) {
         return NodeStartError::System {
             what,
             error: io::Error::new(error.kind(), format!("{error}; {advice}")),
@@ -200,7 +201,9 @@ impl Administrator {
         }
         // Written first: a crash in between leaves a file that the next start replaces, never a valid token without a
         // file.
-        save_admin_token(&self.path, &self.secret).map_err(|error| StoreError::Unavailable {
+        let (path, secret) = (self.path.clone(), self.secret.clone());
+        let saved = file_access::run(&self.path, move || save_admin_token(&path, &secret)).await;
+        saved.map_err(|error| StoreError::Unavailable {
             reason: error.to_string(),
             may_have_applied: false,
         })?;

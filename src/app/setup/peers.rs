@@ -80,7 +80,7 @@ fn secret_path(config: &Config) -> PathBuf {
 async fn follow(mut file: SecretFile, secret: SharedSecret) {
     loop {
         tokio::time::sleep(FILE_POLL_INTERVAL).await;
-        match file.has_changed().then(|| read_secret(file.path()).map(|new| secret.replace(new))) {
+        match file.read_if_changed(read_secret).await.map(|read| read.map(|new| secret.replace(new))) {
             Some(Ok(true)) => tracing::info!(target: LOG_TARGET, "a new join secret is in use"),
             Some(Err(error)) => {
                 tracing::error!(target: LOG_TARGET, %error, "the new join secret cannot be used; the old one stays")

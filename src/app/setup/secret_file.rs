@@ -10,7 +10,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::app::NodeStartError;
+use crate::app::{NodeStartError, file_access};
 use crate::pki::files;
 
 /// The poll interval. CLI commands read the same file, and are rejected until the node has reloaded it.
@@ -20,6 +20,7 @@ pub const FILE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// A file that the node has read, and reads again when it changes.
+#[derive(Clone)]
 pub struct SecretFile {
     path: PathBuf,
     /// The digest of the content that was last reported as a change.
@@ -35,13 +36,22 @@ impl SecretFile {
         Self { path: path.to_owned(), reported, seen: reported }
     }
 
-    pub fn path(&self) -> &Path {
-        &self.path
+    /// Polls the file once, and returns the result of `read` if the file has changed. Both run on the blocking pool.
+    pub async fn read_if_changed<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce(&Path) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mut polled = self.clone();
+        let polling =
+            file_access::run(&self.path, move || (polled.poll().then(|| read(&polled.path)), polled));
+        let (content, polled) = polling.await;
+        *self = polled;
+        content
     }
 
-    /// Polls the file once. A change is reported only when two consecutive polls see the same content, so that a
-    /// partially written secret is never used. A missing file is not a change.
-    pub fn has_changed(&mut self) -> bool {
+    /// Returns whether the file has changed. A change is reported only when two consecutive polls see the same
+    /// content, so that a partially written secret is never used. A missing file is not a change.
+    fn poll(&mut self) -> bool {
         let now = digest(&self.path);
         let is_steady = std::mem::replace(&mut self.seen, now) == now;
         let has_changed = is_steady && now.is_some() && now != self.reported;
@@ -79,13 +89,13 @@ mod tests {
         let path = directory.path().join("secret");
         fs::write(&path, "old").unwrap();
         let mut file = SecretFile::new(&path);
-        assert!(!file.has_changed());
+        assert!(!file.poll());
         for part in ["", "n", "new"] {
             fs::write(&path, part).unwrap();
-            assert!(!file.has_changed(), "{part:?}");
+            assert!(!file.poll(), "{part:?}");
         }
-        assert_eq!([file.has_changed(), file.has_changed()], [true, false]);
+        assert_eq!([file.poll(), file.poll()], [true, false]);
         fs::remove_file(&path).unwrap();
-        assert_eq!([file.has_changed(), file.has_changed()], [false, false]);
+        assert_eq!([file.poll(), file.poll()], [false, false]);
     }
 }

@@ -6,10 +6,12 @@
 //! that every release can apply.
 
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_engine::domain::hex;
 use rookery_engine::domain::id::TokenId;
@@ -21,8 +23,8 @@ use tokio::time::sleep;
 
 use super::secret_file::{FILE_POLL_INTERVAL, SecretFile, write_secret};
 use crate::api::access::hash_secret;
-use crate::app::NodeStartError;
 use crate::app::questions::ask_node;
+use crate::app::{NodeStartError, file_access};
 
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::app::token_file";
@@ -83,7 +85,8 @@ impl TokenFile {
         if this.earlier.last() == Some(&current) {
             this.earlier.retain(|hash| *hash != current);
         } else {
-            this.record();
+            let history = this.update_history();
+            save_history(&this.history_path, &history);
         }
         *this.held.0.lock() = Some(current);
         Ok(this)
@@ -104,11 +107,17 @@ impl TokenFile {
 
     /// Polls the file and rotates tokens until the node stops.
     pub async fn run(mut self) {
+        // The file is polled separately, so that the loaded token is activated even while the file hangs.
+        let mut changes = pin!(stream::unfold(self.file.clone(), |mut file| async move {
+            loop {
+                sleep(FILE_POLL_INTERVAL).await;
+                if let Some(token) = file.read_if_changed(read_token).await {
+                    return Some((token, file));
+                }
+            }
+        }));
         let lease = self.store.lease();
         loop {
-            if self.file.has_changed() {
-                self.read_again();
-            }
             // Without a lease the catalog may be stale, and nothing can be stored.
             if lease.is_valid() {
                 let obstacle = self.step().await.err();
@@ -119,20 +128,22 @@ impl TokenFile {
             }
             // A node is ready as soon as it has a lease, so its token must not wait for the next poll.
             tokio::select! {
+                Some(token) = changes.next() => self.replace(token).await,
                 () = sleep(FILE_POLL_INTERVAL) => {}
                 () = lease.until_valid(), if !lease.is_valid() => {}
             }
         }
     }
 
-    fn read_again(&mut self) {
-        match read_token(self.file.path()) {
+    async fn replace(&mut self, token: Result<TokenHash, NodeStartError>) {
+        match token {
             Ok(hash) if hash == self.current => {}
             Ok(hash) => {
                 self.earlier.push(std::mem::replace(&mut self.current, hash));
                 *self.held.0.lock() = Some(hash);
                 self.is_new = true;
-                self.record();
+                let (path, history) = (self.history_path.clone(), self.update_history());
+                file_access::run(&self.history_path, move || save_history(&path, &history)).await;
             }
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, %error, "the new token cannot be used; the old one stays")
@@ -140,14 +151,13 @@ impl TokenFile {
         }
     }
 
-    fn record(&mut self) {
+    /// Trims the list of previous tokens, and returns the content of the history file.
+    fn update_history(&mut self) -> String {
         self.earlier.retain(|hash| *hash != self.current);
         self.earlier.drain(..self.earlier.len().saturating_sub(HISTORY_MAX - 1));
         let lines: Vec<String> =
             self.earlier.iter().chain([&self.current]).map(|hash| hex::encode(hash)).collect();
-        if let Err(error) = write_secret(&self.history_path, &lines.join("\n")) {
-            tracing::warn!(target: LOG_TARGET, %error, "a token that is replaced while this node is stopped will stay valid");
-        }
+        lines.join("\n")
     }
 
     /// Activates the current token and revokes previous ones. The error says why that is not possible yet.
@@ -204,6 +214,12 @@ impl TokenFile {
             None => "does not answer",
         };
         Some(format!("{} {reason}", member.name))
+    }
+}
+
+fn save_history(path: &Path, history: &str) {
+    if let Err(error) = write_secret(path, history) {
+        tracing::warn!(target: LOG_TARGET, %error, "a token that is replaced while this node is stopped will stay valid");
     }
 }
 

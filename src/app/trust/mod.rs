@@ -31,6 +31,7 @@ use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
 use self::decision::{TrustDecision, TrustReply, TrustSituation};
+use super::file_access;
 use super::setup::admin_token::save_admin_token;
 use super::setup::first_start::{ADMIN_TOKEN_FILE, FOUNDER, own_certificates};
 use crate::api::access::hash_secret;
@@ -80,7 +81,20 @@ impl SharedTrust {
     ///
     /// # Errors
     /// When the files of the CA cannot be read.
-    pub fn answer(&self, asked: &AskTrust) -> Result<Trust, ServerPkiError> {
+    pub async fn answer(self: &Arc<Self>, asked: AskTrust) -> Result<Trust, ServerPkiError> {
+        self.with_files(move |this| this.read(asked)).await
+    }
+
+    /// Runs `work`, which may use the files of the CA and the token.
+    async fn with_files<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let this = Arc::clone(self);
+        file_access::run(&self.data_dir, move || work(&this)).await
+    }
+
+    fn read(&self, asked: AskTrust) -> Result<Trust, ServerPkiError> {
         // The first node writes its token file before the token is committed to the catalog.
         let has_administrator = self.store.catalog().read(Catalog::has_administrator);
         let mut trust = Trust { unsettled: !self.is_settled() || !has_administrator, ..Trust::default() };
@@ -105,7 +119,9 @@ impl SharedTrust {
         if status.wait_for(|status| status.node_id != 0).await.is_err() {
             return;
         }
-        if let Some(directory) = self.authority.as_ref().filter(|_| !self.is_settled()) {
+        if let Some(directory) = &self.authority
+            && !self.with_files(Self::is_settled).await
+        {
             while let Err(error) = self.settle(directory).await {
                 tracing::error!(%error, "this node cannot adopt its cluster's CA yet, and is not serving");
                 sleep(RETRY).await;
@@ -160,53 +176,78 @@ impl SharedTrust {
     }
 
     /// Chooses this node's permanent CA: its own, or the cluster's.
-    async fn settle(&self, directory: &Path) -> Result<(), ServerPkiError> {
-        if self.own_id() == u64::from(FOUNDER) {
-            return joint::settle(directory);
-        }
+    async fn settle(self: &Arc<Self>, directory: &Path) -> Result<(), ServerPkiError> {
         let begun = clock::monotonic();
         loop {
-            let asked = AskTrust { authority_key: true, administrator_token: true };
-            let replies = self.ask(asked, REPLY_MAX).await;
-            self.take_token(&replies);
-            let members = Arc::clone(&self.store.members().borrow());
-            let own_id = self.own_id();
-            let situation = TrustSituation {
-                own_id,
-                is_listed: members.iter().any(|member| member.node_id == own_id),
-                waits_for_unresponsive: clock::monotonic().duration_since(begun) < WAIT_MAX,
-                trusted: joint::trusted(directory),
-                has_clients: joint::has_clients(directory),
-            };
-            match situation.decide(&replies) {
-                TrustDecision::Wait => sleep(ROUND).await,
-                TrustDecision::Keep => return joint::settle(directory),
-                TrustDecision::Adopt(authority) => {
-                    if let Some(aside) = joint::adopt(directory, &authority)? {
-                        tracing::warn!(
-                            aside = %aside.display(),
-                            "this node has the CA of its cluster from now on; devices that trust only the one that it had \
-                             before need the new pki/ca.pem"
-                        );
-                    }
-                    return Ok(());
+            let replies = match self.own_id() == u64::from(FOUNDER) {
+                true => Vec::new(),
+                false => {
+                    self.ask(AskTrust { authority_key: true, administrator_token: true }, REPLY_MAX).await
                 }
+            };
+            let (directory, waited) = (directory.to_owned(), clock::monotonic().duration_since(begun));
+            if self.with_files(move |this| this.try_to_settle(&directory, &replies, waited)).await? {
+                return Ok(());
             }
+            sleep(ROUND).await;
         }
     }
 
+    /// Returns whether the replies were enough to choose the CA.
+    fn try_to_settle(
+        &self,
+        directory: &Path,
+        replies: &[(u64, TrustReply)],
+        waited: Duration,
+    ) -> Result<bool, ServerPkiError> {
+        let own_id = self.own_id();
+        if own_id == u64::from(FOUNDER) {
+            return joint::settle(directory).map(|()| true);
+        }
+        self.take_token(replies);
+        let is_listed = self.store.members().borrow().iter().any(|member| member.node_id == own_id);
+        let situation = TrustSituation {
+            own_id,
+            is_listed,
+            waits_for_unresponsive: waited < WAIT_MAX,
+            trusted: joint::trusted(directory),
+            has_clients: joint::has_clients(directory),
+        };
+        match situation.decide(replies) {
+            TrustDecision::Wait => return Ok(false),
+            TrustDecision::Keep => joint::settle(directory)?,
+            TrustDecision::Adopt(authority) => {
+                if let Some(aside) = joint::adopt(directory, &authority)? {
+                    tracing::warn!(
+                        aside = %aside.display(),
+                        "this node has the CA of its cluster from now on; devices that trust only the one that it had \
+                         before need the new pki/ca.pem"
+                    );
+                }
+            }
+        }
+        Ok(true)
+    }
+
     /// Updates the token file and `ca.pem` from the other members. Returns whether all responses were complete.
-    async fn refresh(&self) -> bool {
-        let wants_token = self.has_own_token && self.token().is_none();
+    async fn refresh(self: &Arc<Self>) -> bool {
+        let wants_token = self.has_own_token && self.with_files(|this| this.token().is_none()).await;
         let asked = AskTrust { authority_key: false, administrator_token: wants_token };
         let replies = self.ask(asked, REFRESH).await;
-        if wants_token {
-            self.take_token(&replies);
-        }
         let is_complete = replies.iter().all(|(_, reply)| {
             !matches!(reply, TrustReply::Silent | TrustReply::Trust(Trust { unsettled: true, .. }))
         });
-        let Some(directory) = &self.authority else { return is_complete };
+        self.with_files(move |this| {
+            this.take_token(&replies);
+            this.list_authorities(&replies);
+        })
+        .await;
+        is_complete
+    }
+
+    /// Adds the CAs of the other members to `ca.pem`.
+    fn list_authorities(&self, replies: &[(u64, TrustReply)]) {
+        let Some(directory) = &self.authority else { return };
         let authorities = replies.iter().filter_map(|(_, reply)| match reply {
             TrustReply::Trust(trust) => joint::first(&trust.authorities),
             _ => None,
@@ -219,7 +260,6 @@ impl SharedTrust {
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "the CAs of the other nodes cannot be listed"),
         }
-        is_complete
     }
 
     /// Saves the admin token received from another node, unless this node already has a valid one.

@@ -42,18 +42,10 @@ pub(super) fn findings(status: &Value) -> Vec<String> {
     lines
 }
 
-/// One message for each node with a clock offset problem.
-pub(super) fn wrong_clocks(status: &Value) -> impl Iterator<Item = String> {
-    nodes(status).iter().filter_map(|node| {
-        let problem = list(node, "problems").iter().find(|problem| problem.text("kind") == "clock_offset")?;
-        Some(format!("{}: {}", node.text("name"), problem.text("message")))
-    })
-}
-
-/// One message for each node that cannot keep up with password checks.
-pub(super) fn password_overloads(status: &Value) -> impl Iterator<Item = String> {
-    nodes(status).iter().filter_map(|node| {
-        let problem = list(node, "problems").iter().find(|it| it.text("kind") == "password_overload")?;
+/// One message for each node that has a problem of this kind.
+pub(super) fn problems_of_kind<'a>(status: &'a Value, kind: &'a str) -> impl Iterator<Item = String> {
+    nodes(status).iter().filter_map(move |node| {
+        let problem = list(node, "problems").iter().find(|problem| problem.text("kind") == kind)?;
         Some(format!("{}: {}", node.text("name"), problem.text("message")))
     })
 }

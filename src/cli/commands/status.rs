@@ -170,8 +170,12 @@ impl Summary<'_> {
                 .map(|when| format!("{name}: the server's certificate {when}"));
             of_ca.into_iter().chain(of_leaf)
         };
-        let of_nodes = health::wrong_clocks(self.status).chain(health::password_overloads(self.status));
-        nodes(self.status).iter().flat_map(expiries).chain(of_nodes).collect()
+        let of_nodes = ["clock_offset", "password_overload"]
+            .into_iter()
+            .flat_map(|kind| health::problems_of_kind(self.status, kind));
+        // Only the first few are shown, and a hanging file can be the reason why a certificate is not renewed.
+        let stalled_files = health::problems_of_kind(self.status, "file_stalled");
+        stalled_files.chain(nodes(self.status).iter().flat_map(expiries)).chain(of_nodes).collect()
     }
 
     fn serving(&self) -> usize {

@@ -50,6 +50,7 @@ function detailPage(kind, { entityKind, entityId, sessionId, rolloutName, shared
     memory_pressure: link('usage'),
     rename_refused: link('cluster'),
     duplicate_node_name: link('cluster'),
+    drain_rate_too_low: link('cluster'),
     anonymous_rejected: maySeeCluster() && link('refused'),
     issuer_unreachable: mayAdminister() && link('identities'),
     authenticator_unreachable: mayAdminister() && link('identities'),

@@ -99,6 +99,11 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         Ok(Self { kept: Some(Kept { sender, writer, directory: directory.into(), reopens }), lost })
     }
 
+    /// The directory of the files; empty if the log keeps nothing.
+    pub fn directory(&self) -> &Path {
+        self.kept.as_ref().map_or(Path::new(""), |kept| &kept.directory)
+    }
+
     /// Hands a record to the writer.
     pub fn write(&self, record: R) {
         let Some(kept) = &self.kept else { return };

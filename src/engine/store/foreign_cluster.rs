@@ -1,6 +1,5 @@
 //! Warns when a node's join addresses belong to a different cluster than its data directory does.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -42,7 +41,7 @@ fn explain(data_dir: &Path, cluster_id: &str, foreign_clusters: &ForeignClusters
     if others.is_empty() {
         return None;
     }
-    let directory = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let directory = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let directory = crate::domain::plain_text::shell_word(&directory.to_string_lossy());
     Some(format!(
         "not in the cluster of --join: {directory} belongs to cluster {} since an earlier start, {}; to join, run `rookery node \

@@ -82,8 +82,8 @@ pub use rookery_cluster::{
     AskError, Barrier, BoxFuture, ClusterEvent, ClusterMember, DiskReserve, EffectGuard, Effects, FileOwner,
     Formats, FoundingVeto, Lease, LeaseState, LinkLoad, LinkSource, Links, MemberIdentity, MemberRole,
     MembershipError, NoPeers, NodeState, NodeStatus, PacedWriter, PeerOptions, PeerService, ReadError,
-    Recovered, Release, SharedSecret, SnapshotProgress, Urgency, cached_log_bytes, check_unlocked,
-    create_directory, node_name, now_ns, sync_parent, unused_path,
+    Recovered, Release, SharedSecret, SnapshotProgress, Urgency, block_in_place, cached_log_bytes,
+    check_unlocked, create_directory, node_name, now_ns, sync_parent, unused_path,
 };
 pub use sessions::{ChangedSubscriptions, OpenedSession};
 

@@ -107,6 +107,13 @@ impl Throttle {
 }
 
 impl ThrottleSettings {
+    /// The defaults, with delays that leave a sixth of `connect_timeout` for the password check. A client that reaches
+    /// the timeout is told that the server is unavailable, and not that its password is wrong.
+    pub fn within(connect_timeout: Duration) -> Self {
+        let usual = Self::default();
+        Self { delay_max: usual.delay_max.min(connect_timeout / 6 * 5), ..usual }
+    }
+
     /// The delay after this many failures beyond the allowance.
     fn delay(&self, failures: u32) -> Duration {
         match failures {

@@ -9,6 +9,7 @@ mod disk;
 mod exactly_once;
 mod five;
 mod groups;
+mod hanging_files;
 mod joining;
 mod large;
 mod leader;

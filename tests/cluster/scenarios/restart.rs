@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use rookery_harness::{
+    client::Client,
     cluster::{Options, network::Way},
     runtime::run,
 };
 
-use super::{on_own_nodes, on_three_nodes, random::expect_no_violation, site::Site};
+use super::{
+    on_own_nodes, on_three_nodes,
+    random::expect_no_violation,
+    site::{Site, connect},
+};
 use crate::workload::Workload;
 
 #[test]
@@ -25,27 +30,38 @@ fn a_rolling_restart_under_load_loses_nothing_acknowledged() {
     });
 }
 
-/// The process must not be killed from outside because its clients are many: Kubernetes and systemd would.
+/// The process must not be killed from outside because its clients are many: Kubernetes and systemd would. The clients
+/// that the drain had not reached by then were dropped without a DISCONNECT.
 #[test]
 fn a_node_ends_when_its_grace_period_is_over_whatever_is_left_to_drain() {
     let variable = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    // Twenty sessions would take it two seconds at the least: it ends some every tenth of a second.
     let environment =
         vec![variable("ROOKERY_NODE__GRACE_PERIOD_S", "1"), variable("ROOKERY_NODE__DRAIN_RATE", "1")];
     on_own_nodes(Options { environment, ..Options::three(Way::of_choice()) }, |cluster| {
         run(async {
             let site = Site::create(cluster).await;
             let mut clients = Vec::new();
-            for _ in 0..20 {
-                clients.push(site.connect(1, &site.registry).await);
+            let notices = || {
+                let status = cluster.run(0, &["status", "--strict", "--format", "json"]);
+                serde_json::from_str::<serde_json::Value>(&status).unwrap()["notices"].to_string()
+            };
+            assert!(!notices().contains("drain_rate_too_low"));
+            for number in 0..200 {
+                let connect = connect(&site.broker, &format!("many-{number}")).version_5(true);
+                clients.push(Client::connected_tcp(&cluster.node(1), &connect).await);
             }
+            assert!(notices().contains("200 sessions, but node.drain_rate 1 covers only"), "{}", notices());
             let mut elsewhere = site.connect(0, &site.registry).await;
             let process = cluster.node(1);
             process.terminate();
             assert!(process.wait().success(), "it ended in order");
             for client in &mut clients {
                 client.expect_closed().await;
+                assert_eq!(client.end_reason(), Some(0x8B), "server shutting down");
             }
+            assert!(
+                !process.log().all().iter().any(|line| line.contains("disconnected: server is shutting"))
+            );
             elsewhere.fence().await;
             cluster.wait_until("the others know", || {
                 let status = cluster.status(0);

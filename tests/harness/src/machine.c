@@ -4,17 +4,19 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
 
-enum operation { NONE, READ, WRITE, FSYNC };
+enum operation { NONE, READ, WRITE, FSYNC, ANY };
 enum { POLL_MS = 10 };
 
 static const volatile struct control {
@@ -46,20 +48,42 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     return result;
 }
 
+static int is_faulty(enum operation operation) {
+    return control && (control->operation == operation || control->operation == ANY);
+}
+
 /* Applies the current disk fault to one operation, and returns whether the operation fails. */
-static int fails(enum operation operation, int file) {
-    if (!control || control->operation != operation) return 0;
-    char link[32];
-    char path[512] = "";
-    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
-    if (readlink(link, path, sizeof path - 1) < 0 || !strstr(path, (const char *)control->path)) return 0;
+static int fails_at(enum operation operation, const char *path) {
+    if (!is_faulty(operation) || !strstr(path, (const char *)control->path)) return 0;
     if (control->delay_ms < 0) {
         errno = EIO;
         return 1;
     }
-    for (int64_t waited = 0; control->operation == operation && waited < control->delay_ms; waited += POLL_MS)
+    for (int64_t waited = 0; is_faulty(operation) && waited < control->delay_ms; waited += POLL_MS)
         usleep(POLL_MS * 1000);
     return 0;
+}
+
+static int fails(enum operation operation, int file) {
+    if (!is_faulty(operation)) return 0;
+    char link[32];
+    char path[512] = "";
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    return readlink(link, path, sizeof path - 1) >= 0 && fails_at(operation, path);
+}
+
+int open64(const char *path, int flags, ...) {
+    va_list arguments;
+    va_start(arguments, flags);
+    mode_t mode = (flags & O_CREAT) || (flags & O_TMPFILE) == O_TMPFILE ? va_arg(arguments, mode_t) : 0;
+    va_end(arguments);
+    return fails_at(ANY, path) ? -1 : syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
+
+int statx(int directory, const char *path, int flags, unsigned mask, struct statx *found) {
+    /* Rust's standard library probes for this call with a null path. */
+    const char *volatile given = path;
+    return given && fails_at(ANY, given) ? -1 : syscall(SYS_statx, directory, given, flags, mask, found);
 }
 
 static void wait_for_disk(void) {

@@ -30,6 +30,8 @@ pub enum Operation {
     Write,
     /// `fsync` and `fdatasync`.
     Fsync,
+    /// All of these, `open` and `statx`, as on a network share that does not answer.
+    Any,
 }
 
 /// What happens to an operation.

@@ -224,7 +224,8 @@ impl Node {
 
     /// File with the certificate authority that signed the node's server certificate.
     pub fn ca_path(&self) -> PathBuf {
-        self.launch.data_directory.join("pki/ca.pem")
+        let given = self.launch.environment.iter().find(|(name, _)| name == "ROOKERY_CA_FILE");
+        given.map_or_else(|| self.launch.data_directory.join("pki/ca.pem"), |(_, path)| path.into())
     }
 
     /// The certificate authority in PEM.

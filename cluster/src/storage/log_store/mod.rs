@@ -39,7 +39,7 @@ use tokio::sync::watch;
 use crate::entries::raft::{Entry, LogId, StorageError, Vote};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::SyncObserver;
-use crate::storage::files::io_error;
+use crate::storage::files::{block_in_place, io_error};
 use backend::{LogBackend, LogError, LogState};
 use legacy::LegacyLog;
 use tail::Tail;
@@ -214,8 +214,10 @@ impl LogStore {
         let from_disk_end = tail.first().map_or(end, |entry| entry.log_id.index);
         let mut entries = Vec::new();
         if start < from_disk_end {
-            let backend = self.inner.backend.read();
-            entries = backend.as_ref().ok_or(LogError::Closed)?.entries(start, from_disk_end, bytes_max)?;
+            entries = block_in_place(|| {
+                let backend = self.inner.backend.read();
+                backend.as_ref().ok_or(LogError::Closed)?.entries(start, from_disk_end, bytes_max)
+            })?;
         }
         if entries.len() as u64 == from_disk_end.saturating_sub(start) {
             entries.extend(tail);

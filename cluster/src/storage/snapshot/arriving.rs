@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::store::{SnapshotStore, meta};
 use crate::entries::raft::{LogId, Snapshot, SnapshotFile};
+use crate::storage::files::block_in_place;
 use crate::storage::paced_writer::PacedWriter;
 
 /// A partly received snapshot file. It is deleted on drop unless `keep` succeeds. All methods block on disk.
@@ -65,8 +66,10 @@ impl Drop for Arriving {
     fn drop(&mut self) {
         // A kept file has been renamed, so this does not remove it. Once the store is closed, another process may own
         // the directory, and that process cleans up.
-        if let Ok(_open) = self.snapshots.writing() {
-            let _absent = std::fs::remove_file(&self.path);
-        }
+        block_in_place(|| {
+            if let Ok(_open) = self.snapshots.writing() {
+                let _absent = std::fs::remove_file(&self.path);
+            }
+        });
     }
 }

@@ -233,6 +233,12 @@ impl EventLog {
         }
         let entry =
             EventRecord { message, event: Some(ConnectionEvent::Ended(end)), subject: one_line(subject) };
+        if matches!(reason, CloseReason::ShuttingDown) && !matches!(identity.login, LoginMethod::Token(_)) {
+            // A stop ends every session, so the node's log gets a total instead of a warning for each.
+            let entity = identity.principal.id();
+            tracing::debug!(target: TARGET, entity, "{}", entry.message);
+            return self.keep(level, entity, entry);
+        }
         self.note_session(level, identity, entry);
     }
 

@@ -200,6 +200,7 @@ async fn clients_come_and_go_while_the_disk_refuses_changes() {
     subscribe(&catalog, 1, epoch).await.expect("there is room for it");
     close(&catalog, &sample::open_session(1, epoch)).await.expect("there is room for it");
     disk.0.store(499, Ordering::SeqCst);
+    status.wait_for(|status| status.disk_free_bytes == 499).await.expect("the node runs");
     let refused = open(&catalog, sample::open_session(1, epoch)).await;
     assert_eq!(refused, Err(StoreError::StorageFull { free_bytes: 499, reserve_bytes: 500 }));
     store.shutdown().await;
