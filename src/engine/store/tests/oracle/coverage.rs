@@ -1,4 +1,4 @@
-//! Checks that a new log of format 7 has the outcomes that it should protect, and that most commands are accepted.
+//! Checks that a new log has the outcomes that it should protect, and that most commands are accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::description::{Description, list, session, variant};
+use crate::domain::authority::identity;
 use crate::domain::catalog::tests::history::{START, revival_probes};
 use crate::domain::catalog::{
-    Catalog, Device, Event, Outcome, Owner, PageRequest, Registry, Rejection, SessionFilter,
+    Catalog, CertificateFilter, Device, Event, Outcome, Owner, PageRequest, Registry, Rejection,
+    SessionFilter,
 };
 use crate::domain::id::{DeviceId, FolderId};
 use crate::domain::principal::SpaceId;
@@ -64,6 +66,17 @@ impl Description {
         }
         self.reads_of_applications(catalog);
         self.revivals(catalog);
+    }
+
+    /// From format 8 on: all certificates by expiry, each with the start of the digest that would revoke it.
+    pub(super) fn certificate_order(&mut self, catalog: &Catalog) {
+        for expires_by_s in [None, Some(TIMES[2].seconds().cast_signed())] {
+            let filter = CertificateFilter { expires_by_s, ..CertificateFilter::default() };
+            let found = catalog
+                .certificates_after(&filter, None)
+                .map(|(owner, it)| format!("{}={}/{}", owner.id(), it.fingerprint, identity(it)[0]));
+            self.line("by expiry", format_args!("{} {}", catalog.count_certificates(&filter), list(found)));
+        }
     }
 
     fn sessions_of(&mut self, catalog: &Catalog, id: &DeviceId) {

@@ -5,7 +5,7 @@
 //! To add a log, add it to [`LOGS`], and run `ADD_LOGS=1 ./tests/run --package engine oracle::every_log_is_stored`.
 //!
 //! [`stored_log`] reads and writes the files. [`description`] defines what a digest covers, and [`derived`] what it
-//! also covers from format 7 on. [`coverage`] checks a new log of format 7 before it is stored.
+//! also covers from format 7 on. [`coverage`] checks a new log before it is stored.
 
 mod coverage;
 mod derived;
@@ -20,7 +20,7 @@ use rookery_cluster::{NodeChange, Replica as _};
 use super::sample;
 use crate::domain::catalog::tests::history::{EntryContent, HistoryPlan, generate_history};
 use crate::domain::catalog::{Catalog, Event};
-use crate::store::features::FORMAT_7;
+use crate::store::features::{FORMAT_7, FORMAT_8};
 use crate::store::hashing::state_hash;
 use crate::store::replica::{ApplyObserver, CatalogReplica};
 use crate::store::{FORMATS, wire};
@@ -33,7 +33,7 @@ const COMMANDS_PER_LOG: usize = 3_000;
 const CHECKPOINT_ENTRIES: usize = 50;
 
 /// The name of each log, its formats before and after the middle, and whether it has a mass disconnect.
-const LOGS: [(&str, [u32; 2], bool); 13] = [
+const LOGS: [(&str, [u32; 2], bool); 16] = [
     ("format-3", [3, 3], false),
     ("format-3-to-4", [3, 4], false),
     ("format-4", [4, 4], false),
@@ -47,6 +47,9 @@ const LOGS: [(&str, [u32; 2], bool); 13] = [
     ("format-6-to-7", [6, 7], false),
     ("format-7", [7, 7], false),
     ("format-7-crowd", [7, 7], true),
+    ("format-7-to-8", [7, 8], false),
+    ("format-8-to-9", [8, 9], false),
+    ("format-9", [9, 9], false),
 ];
 
 /// The log of `sample::history`, which has every command of format 1.
@@ -200,6 +203,9 @@ impl Replay {
                 if is_checkpoint {
                     description.derived_state(catalog);
                 }
+            }
+            if self.format >= FORMAT_8 && is_checkpoint {
+                description.certificate_order(catalog);
             }
         });
         description

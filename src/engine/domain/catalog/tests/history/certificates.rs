@@ -129,7 +129,7 @@ pub(super) fn scenario_certificates(device: usize) -> [NewCertificate; 2] {
 }
 
 /// A put of a device with these certificates and the password `p`.
-fn put_with(id: &str, registry: &str, certificates: Vec<NewCertificate>) -> Put {
+pub(super) fn put_with(id: &str, registry: &str, certificates: Vec<NewCertificate>) -> Put {
     let mut put = put::device(&device_name(id));
     put.attributes.id = Some(id.into());
     put.credentials = PutCredentials { certificates, passwords: vec![password("p")], is_all: false };
@@ -145,17 +145,24 @@ fn dated_certificate(number: usize) -> NewCertificate {
     let not_after_s = START.seconds() + (number as u64 % 23) * 130 + [0, 0, 0, 20 * DAY_S][number % 4];
     let [high, low] = (number as u16).to_be_bytes();
     // The certificate, its signed part, the serial number, an empty algorithm and issuer, and the validity.
-    let mut der = vec![0x30, 47, 0x30, 40, 0x02, 2, high, low, 0x30, 0, 0x30, 0, 0x30, 30];
-    for seconds in [not_after_s - lifetime_s, not_after_s] {
-        let text = Timestamp::default().plus_seconds(seconds).rfc3339();
-        der.extend([0x17, 13]);
-        der.extend(text.bytes().filter(u8::is_ascii_digit).skip(2).take(12));
-        der.push(b'Z');
-    }
+    let mut der = vec![0x30, 47, 0x30, 40, 0x02, 2, high, low, 0x30, 0, 0x30, 0];
+    der.extend(validity(not_after_s, lifetime_s));
     // The signature.
     der.extend([0x03, 3, 0, 0, 0]);
     let (mut digest, mut sha1) = ([0xd7; 32], [0xd7; 20]);
     (digest[0], digest[1], sha1[0], sha1[1]) = (high, low, high, low);
     let text = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
     NewCertificate { digest, fingerprint: Fingerprint::from_sha1(&sha1), certificate_data: text.into() }
+}
+
+/// The validity field of a certificate, in DER.
+pub(super) fn validity(not_after_s: u64, lifetime_s: u64) -> Vec<u8> {
+    let mut der = vec![0x30, 30];
+    for seconds in [not_after_s - lifetime_s, not_after_s] {
+        let text = Timestamp::default().plus_seconds(seconds).rfc3339();
+        der.extend([0x17, 13]);
+        der.extend(text.bytes().filter(u8::is_ascii_digit).skip(2).take(12));
+        der.push(b'Z');
+    }
+    der
 }

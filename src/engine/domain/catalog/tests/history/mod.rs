@@ -4,7 +4,8 @@
 //! generates the changes of operators, [`clients`] those of clients and leaders, and [`rollouts`] those of rollouts.
 //!
 //! From format 7 on, [`scenarios`] adds scripted sequences and more random commands. They come from [`applications`],
-//! [`certificates`], [`identities`], [`reconnects`] and [`silence`].
+//! [`certificates`], [`identities`], [`reconnects`] and [`silence`]. From format 8 on, a log also has [`unusual`]
+//! records.
 
 mod applications;
 mod certificates;
@@ -15,6 +16,7 @@ mod resources;
 mod rollouts;
 mod scenarios;
 mod silence;
+mod unusual;
 
 pub(crate) use certificates::revival_probes;
 
@@ -73,10 +75,16 @@ pub(crate) fn generate_history(plan: HistoryPlan, commands: usize) -> Vec<Histor
     if plan.formats[0] >= 7 {
         generator.begin_format_7();
     }
+    if plan.formats[0] >= 8 {
+        generator.begin_format_8();
+    }
     generator.mix_until(commands / 2);
     generator.format = plan.formats[1];
     if plan.formats[0] < 7 && plan.formats[1] >= 7 {
         generator.begin_format_7();
+    }
+    if plan.formats[0] < 8 && plan.formats[1] >= 8 {
+        generator.begin_format_8();
     }
     if plan.has_crowd {
         let before = generator.commands;
@@ -84,6 +92,9 @@ pub(crate) fn generate_history(plan: HistoryPlan, commands: usize) -> Vec<Histor
         generator.mix_until(generator.commands + commands - before);
     }
     generator.mix_until(commands);
+    if plan.formats[1] >= 9 {
+        generator.end_format_9();
+    }
     generator.entries
 }
 
@@ -131,6 +142,10 @@ impl Generator {
             }
             if self.format >= 7 && self.one_in(40) {
                 self.any_scenario();
+                continue;
+            }
+            if self.format >= 8 && self.one_in(4) {
+                self.format_8_step();
                 continue;
             }
             let size = 1 + self.below(4);

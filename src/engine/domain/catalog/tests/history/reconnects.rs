@@ -118,7 +118,7 @@ impl Generator {
         self.pick_if_any(&others)
     }
 
-    fn persistent_open(&mut self, id: &str, client_id: &str) -> OpenSession {
+    pub(super) fn persistent_open(&mut self, id: &str, client_id: &str) -> OpenSession {
         let open = self.clean_open(id, client_id);
         let request = SessionRequest {
             clean_start: false,
@@ -138,7 +138,7 @@ impl Generator {
         open
     }
 
-    fn disconnect(&self, open: &OpenSession, expiry_s: Option<u32>) -> Command {
+    pub(super) fn disconnect(&self, open: &OpenSession, expiry_s: Option<u32>) -> Command {
         Command::CloseSession(CloseSession {
             id: open.id,
             epoch: open.epoch,
