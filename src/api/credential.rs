@@ -83,7 +83,7 @@ mod tests {
         for (text, kept) in [(&alone, &alone), (&with_key, &pem)] {
             let read = read_certificate("certificate_data", text).expect("good certificate");
             assert_eq!(&*read.certificate_data, kept);
-            assert_eq!(read.fingerprint.as_str().len(), 40);
+            assert_eq!(read.fingerprint.to_string().len(), 40);
         }
     }
 

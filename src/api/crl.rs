@@ -106,7 +106,7 @@ async fn run_with<T: Send + 'static>(
 fn verified(request: CrlRequest) -> Result<CrlUpload, Status> {
     let CrlRequest { registry, authority, adds_authority, content, has_deadline, .. } = request;
     let (subject, lists) =
-        crl::read(&authority.certificate.certificate_data, &content).map_err(|error| match error {
+        crl::read(&authority.certificate.certificate_data.text(), &content).map_err(|error| match error {
             CrlError::File(CrlFileError::TooLarge) => Status::resource_exhausted(format!("crl: {error}")),
             error => ApiError::from(FieldViolation::new("crl", error)).into(),
         })?;

@@ -14,15 +14,15 @@ pub fn describe(put: &Put, found: &Revivals) -> Vec<pb::Revival> {
     let owner = owner_of(put);
     let revived = found.revived.iter().map(|(what, at)| {
         let (kind, credential, advice) = match what {
-            Revived::Device => ("device", "", ""),
-            Revived::Certificate(fingerprint) => ("certificate", fingerprint.as_str(), ""),
-            Revived::Password(id) => ("password", id.as_str(), ", or give a new password a new name"),
+            Revived::Device => ("device", String::new(), ""),
+            Revived::Certificate(fingerprint) => ("certificate", fingerprint.to_string(), ""),
+            Revived::Password(id) => ("password", id.to_string(), ", or give a new password a new name"),
         };
         let subject = if credential.is_empty() { owner.clone() } else { format!("{kind} {credential} of {owner}") };
         let time = Timestamp::default().plus_seconds(at.seconds()).rfc3339();
         pb::Revival {
             kind: kind.to_owned(),
-            credential: credential.to_owned(),
+            credential,
             deleted_at: Some(timestamp(*at)),
             is_skipped: false,
             text: format!(

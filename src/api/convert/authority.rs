@@ -39,7 +39,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
     check_pattern(&entry.name_pattern).map_err(|error| FieldViolation::new("name_pattern", error))?;
     Ok(Authority {
         name: entry.name.as_str().into(),
-        certificate: Certificate::new(digest, fingerprint, certificate_data, now),
+        certificate: Certificate::new(digest, fingerprint, &certificate_data, now),
         subject_digest,
         key_digest,
         admits_any: match entry.admit.as_str() {
@@ -60,7 +60,7 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
 pub fn entry_to_pb(authority: &Authority) -> Entry {
     Entry {
         name: authority.name.to_string(),
-        certificate: authority.certificate.certificate_data.to_string(),
+        certificate: authority.certificate.certificate_data.text().into_owned(),
         admit: authority.admit().to_owned(),
         labels: labels_to_pb(&authority.labels),
         per_minute: authority.per_minute,

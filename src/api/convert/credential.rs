@@ -15,7 +15,7 @@ pub fn registry_certificate(
     devices::v1::RegistryCertificate {
         registry_id: registry_id.to_owned(),
         fingerprint: certificate.fingerprint.to_string(),
-        certificate_data: certificate.certificate_data.to_string(),
+        certificate_data: certificate.certificate_data.text().into_owned(),
         created_at: Some(timestamp(certificate.created_at)),
     }
 }
@@ -25,7 +25,7 @@ pub fn device_certificate(device_id: &str, certificate: &Certificate) -> devices
     devices::v1::DeviceCertificate {
         device_id: device_id.to_owned(),
         fingerprint: certificate.fingerprint.to_string(),
-        certificate_data: certificate.certificate_data.to_string(),
+        certificate_data: certificate.certificate_data.text().into_owned(),
         created_at: Some(timestamp(certificate.created_at)),
     }
 }
@@ -35,7 +35,7 @@ pub fn broker_certificate(broker_id: &str, certificate: &Certificate) -> broker:
     broker::v1::BrokerCertificate {
         broker_id: broker_id.to_owned(),
         fingerprint: certificate.fingerprint.to_string(),
-        certificate_data: certificate.certificate_data.to_string(),
+        certificate_data: certificate.certificate_data.text().into_owned(),
         created_at: Some(timestamp(certificate.created_at)),
     }
 }

@@ -414,7 +414,7 @@ pub type Credentials = (Vec<pb::Certificate>, Vec<pb::Password>);
 /// Converts a certificate for a fleet file.
 pub fn certificate_to_pb(certificate: &Certificate) -> pb::Certificate {
     use pb::certificate::Certificate::{Pem, Sha256};
-    match &*certificate.certificate_data {
+    match &*certificate.certificate_data.text() {
         "" => pb::Certificate {
             certificate: Some(Sha256(certificate.digest.to_vec().into())),
             fingerprint: certificate.fingerprint.to_string(),

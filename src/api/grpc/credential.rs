@@ -87,7 +87,7 @@ pub(super) fn summary(
     owner: &Principal,
     certificate: &Certificate,
 ) -> pb::CertificateSummary {
-    let (text, table) = (&certificate.certificate_data, catalog.revocations());
+    let (text, table) = (&*certificate.certificate_data.text(), catalog.revocations());
     let facts = CertificateFacts::of_pem(text);
     let is_revoked =
         || PresentedCertificate::of_pem(text).is_some_and(|it| revoking_issuer(table, &it).is_some());

@@ -74,7 +74,7 @@ fn add_affected(
 ) {
     let is_new = |number: SerialNumber| after.rejects(number) && !before.rejects(number);
     let filter = CertificateFilter { reader: Some(reader), ..CertificateFilter::default() };
-    let (begun, authority) = (clock::monotonic(), &upload.authority.certificate.certificate_data);
+    let (begun, authority) = (clock::monotonic(), &upload.authority.certificate.certificate_data.text());
     let (mut owners, mut unreadable, mut unverifiable) = (HashSet::new(), 0, 0);
     for (owner, certificate) in catalog.certificates_after(&filter, None) {
         if begun.elapsed() > COUNTING_MAX {
@@ -83,7 +83,7 @@ fn add_affected(
             response.warnings.push(text.to_owned());
             break;
         }
-        let Some(parsed) = PresentedCertificate::of_pem(&certificate.certificate_data) else {
+        let Some(parsed) = PresentedCertificate::of_pem(&certificate.certificate_data.text()) else {
             unreadable += 1;
             continue;
         };

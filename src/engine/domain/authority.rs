@@ -197,7 +197,8 @@ pub enum ProvisioningError {
 /// The replicated state machine calls this, so the result must never change.
 pub fn identity(certificate: &Certificate) -> CertificateDigest {
     let signed = || {
-        let (_, rest) = certificate.certificate_data.split_once("CERTIFICATE-----")?;
+        let text = certificate.certificate_data.text();
+        let (_, rest) = text.split_once("CERTIFICATE-----")?;
         let digits: String = rest.split('-').next()?.split_whitespace().collect();
         let der = STANDARD.decode(digits).ok()?;
         let content = der.get(element(&der)?.0..)?;
@@ -215,12 +216,7 @@ mod tests {
     fn certificate(digest: u8, der: &[u8]) -> Certificate {
         let text =
             format!("-----BEGIN CERTIFICATE-----\r\n{}\n-----END CERTIFICATE-----", STANDARD.encode(der));
-        Certificate::new(
-            [digest; 32],
-            Fingerprint::from_sha1(&[digest; 20]),
-            text.into(),
-            Timestamp::default(),
-        )
+        Certificate::new([digest; 32], Fingerprint::from_sha1(&[digest; 20]), &text, Timestamp::default())
     }
 
     #[test]

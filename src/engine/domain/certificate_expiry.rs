@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use x509_parser::prelude::{FromDer as _, Validity};
 
-use super::der::element;
+use super::der::{fields_from_algorithm, first_element};
 use super::timestamp::Timestamp;
 
 const HOUR_S: u32 = 3600;
@@ -24,9 +24,6 @@ const PERIODS_PER_LIFETIME: i64 = 10;
 
 /// Times are rounded to this many slots per warning period, which bounds the work of counting a fleet.
 const SLOTS_PER_PERIOD: u32 = 30;
-
-/// The tag of a certificate's version field, which version 1 certificates omit.
-const VERSION_TAG: u8 = 0xa0;
 
 /// The validity ends within this much Base64, unless the issuer has a very long name.
 const USUAL_PREFIX_BYTES: usize = 320;
@@ -48,7 +45,8 @@ pub(super) type ExpirySlot = (u32, i64);
 pub struct CertificateExpiry {
     /// The certificate's `notAfter`, in seconds since 1970.
     pub not_after_s: i64,
-    lifetime_s: i64,
+    /// Saturates at 68 years, far beyond the lifetime of the longest warning period.
+    pub(super) lifetime_s: i32,
 }
 
 impl CertificateExpiry {
@@ -73,17 +71,12 @@ impl CertificateExpiry {
         // The last bytes belong to the signature, so the padding does not matter.
         digits.truncate(count / 4 * 4);
         let der = STANDARD.decode(digits).ok()?;
-        let signed = der.get(element(&der)?.0..)?;
-        let mut fields = signed.get(element(signed)?.0..)?;
-        // Skip the version, the serial number, the signature algorithm and the issuer.
-        let skipped = if fields.first() == Some(&VERSION_TAG) { 4 } else { 3 };
-        for _ in 0..skipped {
-            let (header, length) = element(fields)?;
-            fields = fields.get(header.checked_add(length)?..)?;
-        }
+        let (_algorithm, fields) = first_element(fields_from_algorithm(&der)?)?;
+        let (_issuer, fields) = first_element(fields)?;
         let (_, validity) = Validity::from_der(fields).ok()?;
         let not_after_s = validity.not_after.timestamp();
-        Some(Self { not_after_s, lifetime_s: not_after_s - validity.not_before.timestamp() })
+        let lifetime_s = (not_after_s - validity.not_before.timestamp()).clamp(0, i32::MAX.into()) as i32;
+        Some(Self { not_after_s, lifetime_s })
     }
 
     /// Seconds until the expiry; negative afterwards.
@@ -98,7 +91,7 @@ impl CertificateExpiry {
 
     /// `None` if the lifetime is too short for any warning period.
     pub(super) fn slot(self) -> Option<ExpirySlot> {
-        let fits = |period_s: &u32| i64::from(*period_s) * PERIODS_PER_LIFETIME <= self.lifetime_s;
+        let fits = |period_s: &u32| i64::from(*period_s) * PERIODS_PER_LIFETIME <= i64::from(self.lifetime_s);
         let period_s = WARNING_PERIODS_S.into_iter().find(fits)?;
         Some((period_s, slot_number(period_s, self.not_after_s)))
     }

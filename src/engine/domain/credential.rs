@@ -6,10 +6,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use smol_str::SmolStr;
-
 use super::certificate_expiry::CertificateExpiry;
+use super::certificate_text::CertificateText;
 use super::external_credential::ExternalCredential;
+use super::hex;
 use super::id::{PasswordId, TokenId};
 use super::label_source::LabelSource;
 use super::timestamp::Timestamp;
@@ -27,8 +27,8 @@ pub const PASSWORD_GROUPS_MIN: usize = 3;
 pub type CertificateDigest = [u8; 32];
 
 /// The public identifier of a certificate: 40 lower-case hex digits, SHA-1 of the DER form (U-A5).
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Fingerprint(SmolStr);
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Fingerprint([u8; 20]);
 
 /// Why a string is not a valid fingerprint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,9 +42,8 @@ pub enum FingerprintError {
 }
 
 impl Fingerprint {
-    /// Formats a SHA-1 digest.
     pub fn from_sha1(digest: &[u8; 20]) -> Self {
-        Self(super::hex::encode(digest).into())
+        Self(*digest)
     }
 
     /// Parses a fingerprint from user input. Upper case and `:` separators are accepted (U-A5).
@@ -53,26 +52,25 @@ impl Fingerprint {
     /// [`FingerprintError`] if the rest is not 40 hex digits.
     pub fn parse(text: &str) -> Result<Self, FingerprintError> {
         let digits: String = text.chars().filter(|c| *c != ':').map(|c| c.to_ascii_lowercase()).collect();
-        if digits.len() == 40 && digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Ok(Self(SmolStr::new(digits)));
-        }
-        Err(FingerprintError::BadForm { text: text.chars().take(64).collect() })
+        Self::from_digits(&digits)
+            .ok_or_else(|| FingerprintError::BadForm { text: text.chars().take(64).collect() })
     }
 
-    /// Wraps an already validated fingerprint, such as one read from storage.
-    pub fn from_checked(text: impl AsRef<str>) -> Self {
-        Self(SmolStr::new(text))
-    }
-
-    /// The 40 digits.
-    pub fn as_str(&self) -> &str {
-        &self.0
+    /// Reads the output of [`fmt::Display`], which is also the stored form.
+    pub fn from_digits(digits: &str) -> Option<Self> {
+        hex::decode(digits).map(Self)
     }
 }
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&hex::encode(&self.0))
+    }
+}
+
+impl fmt::Debug for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Fingerprint(\"{self}\")")
     }
 }
 
@@ -84,12 +82,14 @@ pub struct Certificate {
     /// The identifier in the API.
     pub fingerprint: Fingerprint,
     /// The certificates in the uploaded PEM text. They are returned byte for byte, because Terraform compares them.
-    pub certificate_data: Arc<str>,
+    pub certificate_data: CertificateText,
     pub created_at: Timestamp,
     /// The time of the last accepted CONNECT with this certificate. From format 3 on.
     pub last_used_at: Option<Timestamp>,
-    /// Derived from `certificate_data`, so snapshots and the state hash omit it.
-    expiry: CertificateExpiry,
+    /// The fields of a [`CertificateExpiry`], whose padding would not fit. They are derived from `certificate_data`, so
+    /// snapshots and the state hash omit them.
+    not_after_s: i64,
+    lifetime_s: i32,
 }
 
 // With the two counters of its `Arc`, a certificate must stay within the allocator's size class of 128 bytes.
@@ -100,23 +100,34 @@ impl Certificate {
     pub fn new(
         digest: CertificateDigest,
         fingerprint: Fingerprint,
-        certificate_data: Arc<str>,
+        text: &str,
         created_at: Timestamp,
     ) -> Self {
-        let expiry = CertificateExpiry::of_pem(&certificate_data).unwrap_or(CertificateExpiry::UNKNOWN);
-        Self { digest, fingerprint, certificate_data, created_at, last_used_at: None, expiry }
+        let CertificateExpiry { not_after_s, lifetime_s } =
+            CertificateExpiry::of_pem(text).unwrap_or(CertificateExpiry::UNKNOWN);
+        let certificate_data = CertificateText::new(text);
+        Self {
+            digest,
+            fingerprint,
+            certificate_data,
+            created_at,
+            last_used_at: None,
+            not_after_s,
+            lifetime_s,
+        }
     }
 
     /// A copy with another PEM text, and the expiry of that text.
     #[must_use]
-    pub fn with_text(&self, text: Arc<str>) -> Self {
+    pub fn with_text(&self, text: &str) -> Self {
         let unused = Self::new(self.digest, self.fingerprint.clone(), text, self.created_at);
         Self { last_used_at: self.last_used_at, ..unused }
     }
 
     /// `None` if the text has no readable certificate, as after an import by digest.
     pub fn expiry(&self) -> Option<CertificateExpiry> {
-        Some(self.expiry).filter(|expiry| *expiry != CertificateExpiry::UNKNOWN)
+        let expiry = CertificateExpiry { not_after_s: self.not_after_s, lifetime_s: self.lifetime_s };
+        (expiry != CertificateExpiry::UNKNOWN).then_some(expiry)
     }
 }
 
@@ -231,8 +242,11 @@ mod tests {
     #[test]
     fn fingerprints_are_read_in_any_usual_notation() {
         let plain = Fingerprint::from_sha1(&[0xab; 20]);
-        assert_eq!(plain.as_str(), "ab".repeat(20));
+        assert_eq!(plain.to_string(), "ab".repeat(20));
         assert_eq!(Fingerprint::parse(&["AB"; 20].join(":")), Ok(plain));
+        let digits = "0123456789abcdef00ff10fe0123456789abcdef";
+        assert_eq!(Fingerprint::parse(digits).map(|it| it.to_string()).as_deref(), Ok(digits));
+        assert!(Fingerprint::parse(&"+a".repeat(20)).is_err());
         assert!(Fingerprint::parse("ab").is_err());
         assert!(Fingerprint::parse(&"zz".repeat(20)).is_err());
     }

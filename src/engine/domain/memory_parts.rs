@@ -115,6 +115,25 @@ impl MemoryBreakdown {
     }
 }
 
+/// A count of bytes that depends on how this node has laid out its records. The count is not part of the replicated
+/// state, so all counts are equal.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LocalBytes(pub(super) u64);
+
+impl PartialEq for LocalBytes {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for LocalBytes {}
+
+impl std::fmt::Debug for LocalBytes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LocalBytes").finish_non_exhaustive()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -114,7 +114,7 @@ fn find(catalog: &Catalog, mut hand_over: impl FnMut(CleanCertificates) -> bool)
 /// Returns the text with only its certificates, or `None` if it is already clean. The certificate that the entity
 /// authenticates with stays first.
 fn cleaned(certificate: &Certificate) -> Option<Arc<str>> {
-    let text = &*certificate.certificate_data;
+    let text = &*certificate.certificate_data.text();
     match pem::certificates(text) {
         Ok(found) if sha256(&found.ders[0]) == certificate.digest => match found.text {
             Cow::Borrowed(_) => None,

@@ -96,7 +96,7 @@ fn read(
     let computed = Fingerprint::from_sha1(&parsed.sha1);
     let is_other = !found.fingerprint.is_empty() && given.as_ref() != Some(&computed);
     if is_other {
-        let fingerprints = format!("{} instead of {}", code(&found.fingerprint), code(computed.as_str()));
+        let fingerprints = format!("{} instead of {}", code(&found.fingerprint), code(&computed.to_string()));
         remarks.differing.push(format!("{}: {fingerprints}", code(owner)));
     }
     let fingerprint = if is_other { String::new() } else { found.fingerprint.clone() };

@@ -260,7 +260,7 @@ fn checked(
         certificate: Certificate::new(
             parsed.sha256,
             Fingerprint::from_sha1(&parsed.sha1),
-            pem::encode(pem::CERTIFICATE, der).into(),
+            &pem::encode(pem::CERTIFICATE, der),
             now,
         ),
         not_before_s: facts.not_before_s,
@@ -290,7 +290,7 @@ fn check_validity(
         return Ok(());
     }
     check_client_usage(der).map_err(ProvisioningRefusal::of_usage)?;
-    match CertificateFacts::of_pem(&authority.certificate.certificate_data) {
+    match CertificateFacts::of_pem(&authority.certificate.certificate_data.text()) {
         Some(own) if own.is_valid_at(now_s) => Ok(()),
         _ => Err(ProvisioningRefusal::new(Refusal::AuthorityDates, "its CA has expired or is not yet valid")),
     }
@@ -311,11 +311,11 @@ fn latest_registered(
     let device = catalog.device_by_name(registry, name)?;
     let held = catalog.certificates_of(&Owner::Device(device.id.clone())).ok()?;
     let signed = held.iter().filter_map(|certificate| {
-        let der = pem::certificates(&certificate.certificate_data).ok()?.ders.into_iter().next()?;
+        let der = pem::certificates(&certificate.certificate_data.text()).ok()?.ders.into_iter().next()?;
         let facts = CertificateFacts::of_der(&der)?;
         authority.naming.device_name(&facts.fields).ok().filter(|own| own.as_str() == name)?;
         // Any certificate can claim any issuer, so only the signature shows that the CA is the same.
-        check_signature(&authority.certificate.certificate_data, &der).ok()?;
+        check_signature(&authority.certificate.certificate_data.text(), &der).ok()?;
         Some(CurrentCertificate { digest: certificate.digest, facts, has_recorded_identifiers: true })
     });
     signed.max_by_key(|it| it.facts.not_before_s)
@@ -338,7 +338,7 @@ impl CurrentCertificate {
         let certificate = held.iter().find(|it| it.digest == provisioned.certificate)?;
         Some(Self {
             digest: certificate.digest,
-            facts: CertificateFacts::of_pem(&certificate.certificate_data)?,
+            facts: CertificateFacts::of_pem(&certificate.certificate_data.text())?,
             has_recorded_identifiers: !provisioned.identifiers.0.is_empty(),
         })
     }

@@ -41,7 +41,7 @@ pub fn signer<'a>(
 ) -> Result<(&'a RegistryId, &'a Authority), SignatureFault> {
     let mut fault = SignatureFault::Invalid;
     for (registry, authority) in candidates(catalog, facts) {
-        match check_signature(&authority.certificate.certificate_data, der) {
+        match check_signature(&authority.certificate.certificate_data.text(), der) {
             Ok(()) => return Ok((registry, authority)),
             Err(SignatureFault::Unsupported) => fault = SignatureFault::Unsupported,
             Err(SignatureFault::Invalid) => {}
@@ -54,7 +54,8 @@ fn normalized_subject(authority: &Authority) -> Option<[u8; 32]> {
     if let Some(cached) = SUBJECTS.lock().get(&authority.subject_digest) {
         return Some(*cached);
     }
-    let subject = CertificateFacts::of_pem(&authority.certificate.certificate_data)?.normalized_subject;
+    let subject =
+        CertificateFacts::of_pem(&authority.certificate.certificate_data.text())?.normalized_subject;
     let mut subjects = SUBJECTS.lock();
     if subjects.len() >= SUBJECTS_MAX {
         subjects.clear();

@@ -41,6 +41,7 @@ use super::session_state::will_table::WillTable;
 use super::silence::silence_table::SilenceTable;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
+use crate::domain::memory_parts::LocalBytes;
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
@@ -123,8 +124,8 @@ impl NameScope {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
     pub(super) certificates: OrdMap<CertificateDigest, Owner>,
-    /// The total length of the PEM texts of all certificates.
-    pub(super) certificate_text_bytes: usize,
+    /// The memory of the compressed texts of all certificates.
+    pub(super) certificate_text_bytes: LocalBytes,
     pub(super) certificate_order: CertificateOrder,
     pub(super) expiries: ExpiryIndex,
     pub(super) names: OrdMap<(NameScope, SmolStr), SmolStr>,

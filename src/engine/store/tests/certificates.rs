@@ -30,9 +30,11 @@ fn add(id: &str, certificate: &rcgen::CertifiedKey<rcgen::KeyPair>, text: &str) 
 /// All certificate texts in the catalog, sorted.
 fn texts(catalog: &Catalog) -> Vec<String> {
     let text = |record| match record {
-        Record::Certificate { certificate, .. } => Some(certificate.certificate_data.to_string()),
+        Record::Certificate { certificate, .. } => Some(certificate.certificate_data.text().into_owned()),
         Record::Operation(operation) => match &operation.response {
-            OperationResponse::Certificate(certificate) => Some(certificate.certificate_data.to_string()),
+            OperationResponse::Certificate(certificate) => {
+                Some(certificate.certificate_data.text().into_owned())
+            }
             _ => None,
         },
         _ => None,

@@ -21,7 +21,7 @@ use crate::store::wire;
 const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
 
 fn certificate(number: u8) -> Certificate {
-    Certificate::new([number; 32], Fingerprint::from_sha1(&[number; 20]), "text".into(), NOW)
+    Certificate::new([number; 32], Fingerprint::from_sha1(&[number; 20]), "text", NOW)
 }
 
 fn mutate(operation: &str, change: Change) -> Command {

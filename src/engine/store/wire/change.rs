@@ -7,8 +7,9 @@ use smol_str::SmolStr;
 use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::persistent::{settings_patch_from_wire, settings_patch_to_wire};
 use super::resource::{
-    aliases_from_wire, aliases_to_wire, digest, labels_from_wire, labels_to_wire, log_options_from_wire,
-    log_options_to_wire, owner_from_wire, owner_to_wire, refused_publish_from_wire, refused_publish_to_wire,
+    aliases_from_wire, aliases_to_wire, digest, fingerprint_from_wire, labels_from_wire, labels_to_wire,
+    log_options_from_wire, log_options_to_wire, owner_from_wire, owner_to_wire, refused_publish_from_wire,
+    refused_publish_to_wire,
 };
 use super::rules::{rules_from_wire, rules_to_wire};
 use super::{WireError, required};
@@ -16,7 +17,6 @@ use crate::domain::catalog::{
     AttributesPatch, Change, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, NewCertificate,
     NewCredentials, NewExport, NewPassword, SetRules, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
-use crate::domain::credential::Fingerprint;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, PasswordId, RegistryId};
 use crate::domain::log_options::{LogOptions, LogOptionsEdit};
 use pb::mutation::Change as WireChange;
@@ -116,7 +116,7 @@ pub(super) fn change_from_wire(change: WireChange) -> Result<Change, WireError> 
         },
         WireChange::DeleteCertificate(input) => Change::DeleteCertificate {
             owner: owner_from_wire(input.owner)?,
-            fingerprint: Fingerprint::from_checked(input.fingerprint),
+            fingerprint: fingerprint_from_wire(&input.fingerprint)?,
         },
         WireChange::AddPassword(input) => Change::AddPassword {
             owner: owner_from_wire(input.owner)?,
@@ -301,7 +301,7 @@ pub(super) fn new_certificate_from_wire(
 ) -> Result<NewCertificate, WireError> {
     Ok(NewCertificate {
         digest: digest(&certificate.digest, "certificate digest")?,
-        fingerprint: Fingerprint::from_checked(certificate.fingerprint),
+        fingerprint: fingerprint_from_wire(&certificate.fingerprint)?,
         certificate_data: certificate.certificate_data.into(),
     })
 }

@@ -63,7 +63,7 @@ fn samples() -> Vec<Record> {
         samples.extend([record, variant]);
     }
     for (text, last_used_at) in [("", None), ("PEM", Some(at))] {
-        let mut certificate = Certificate::new([7; 32], Fingerprint::from_sha1(&[8; 20]), text.into(), at);
+        let mut certificate = Certificate::new([7; 32], Fingerprint::from_sha1(&[8; 20]), text, at);
         certificate.last_used_at = last_used_at;
         let owner = Owner::Device(DeviceId::new("d"));
         samples.push(Record::Certificate { owner, certificate: certificate.into() });

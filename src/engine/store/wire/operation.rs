@@ -6,13 +6,12 @@ use rookery_proto::rookery::storage::v1 as pb;
 
 use super::resource::{
     broker_from_wire, broker_to_wire, certificate_from_wire, certificate_to_wire, device_from_wire,
-    device_to_wire, export_from_wire, export_to_wire, owner_from_wire, owner_to_wire, registry_from_wire,
-    registry_to_wire, time,
+    device_to_wire, export_from_wire, export_to_wire, fingerprint_from_wire, owner_from_wire, owner_to_wire,
+    registry_from_wire, registry_to_wire, time,
 };
 use super::{WireError, required};
 use crate::domain::catalog::operation::{AddedPassword, Removal, RemovedPassword};
 use crate::domain::catalog::{Operation, OperationMetadata, OperationResponse, Owner};
-use crate::domain::credential::Fingerprint;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId};
 use pb::operation::{Kind, Response};
 
@@ -24,7 +23,7 @@ pub(super) fn operation_to_wire(operation: &Operation) -> pb::Operation {
         created_by: operation.created_by.to_string(),
         kind: kind.into(),
         entity: Some(owner_to_wire(&operation.metadata.listed_under())),
-        part: part.to_owned(),
+        part,
         response: Some(response_to_wire(&operation.response)),
         removal: operation.response.removal().map(removal_to_wire),
     }
@@ -84,28 +83,30 @@ fn removal_from_wire(removal: pb::OperationRemoval) -> Result<Removal, WireError
     })
 }
 
-fn kind_to_wire(metadata: &OperationMetadata) -> (Kind, &str) {
+fn kind_to_wire(metadata: &OperationMetadata) -> (Kind, String) {
     match metadata {
-        OperationMetadata::CreateRegistry { .. } => (Kind::CreateRegistry, ""),
-        OperationMetadata::UpdateRegistry { .. } => (Kind::UpdateRegistry, ""),
-        OperationMetadata::DeleteRegistry { .. } => (Kind::DeleteRegistry, ""),
-        OperationMetadata::DisableRegistry { .. } => (Kind::DisableRegistry, ""),
-        OperationMetadata::EnableRegistry { .. } => (Kind::EnableRegistry, ""),
-        OperationMetadata::CreateDevice { .. } => (Kind::CreateDevice, ""),
-        OperationMetadata::UpdateDevice { .. } => (Kind::UpdateDevice, ""),
-        OperationMetadata::DeleteDevice { .. } => (Kind::DeleteDevice, ""),
-        OperationMetadata::CreateBroker { .. } => (Kind::CreateBroker, ""),
-        OperationMetadata::UpdateBroker { .. } => (Kind::UpdateBroker, ""),
-        OperationMetadata::DeleteBroker { .. } => (Kind::DeleteBroker, ""),
-        OperationMetadata::AddCertificate { fingerprint, .. } => (Kind::AddCertificate, fingerprint.as_str()),
-        OperationMetadata::DeleteCertificate { fingerprint, .. } => {
-            (Kind::DeleteCertificate, fingerprint.as_str())
+        OperationMetadata::CreateRegistry { .. } => (Kind::CreateRegistry, String::new()),
+        OperationMetadata::UpdateRegistry { .. } => (Kind::UpdateRegistry, String::new()),
+        OperationMetadata::DeleteRegistry { .. } => (Kind::DeleteRegistry, String::new()),
+        OperationMetadata::DisableRegistry { .. } => (Kind::DisableRegistry, String::new()),
+        OperationMetadata::EnableRegistry { .. } => (Kind::EnableRegistry, String::new()),
+        OperationMetadata::CreateDevice { .. } => (Kind::CreateDevice, String::new()),
+        OperationMetadata::UpdateDevice { .. } => (Kind::UpdateDevice, String::new()),
+        OperationMetadata::DeleteDevice { .. } => (Kind::DeleteDevice, String::new()),
+        OperationMetadata::CreateBroker { .. } => (Kind::CreateBroker, String::new()),
+        OperationMetadata::UpdateBroker { .. } => (Kind::UpdateBroker, String::new()),
+        OperationMetadata::DeleteBroker { .. } => (Kind::DeleteBroker, String::new()),
+        OperationMetadata::AddCertificate { fingerprint, .. } => {
+            (Kind::AddCertificate, fingerprint.to_string())
         }
-        OperationMetadata::AddPassword { id, .. } => (Kind::AddPassword, id.as_str()),
-        OperationMetadata::DeletePassword { id, .. } => (Kind::DeletePassword, id.as_str()),
-        OperationMetadata::AddExport { id, .. } => (Kind::AddExport, id.as_str()),
-        OperationMetadata::DeleteExport { id, .. } => (Kind::DeleteExport, id.as_str()),
-        OperationMetadata::SetRules { .. } => (Kind::SetRules, ""),
+        OperationMetadata::DeleteCertificate { fingerprint, .. } => {
+            (Kind::DeleteCertificate, fingerprint.to_string())
+        }
+        OperationMetadata::AddPassword { id, .. } => (Kind::AddPassword, id.to_string()),
+        OperationMetadata::DeletePassword { id, .. } => (Kind::DeletePassword, id.to_string()),
+        OperationMetadata::AddExport { id, .. } => (Kind::AddExport, id.to_string()),
+        OperationMetadata::DeleteExport { id, .. } => (Kind::DeleteExport, id.to_string()),
+        OperationMetadata::SetRules { .. } => (Kind::SetRules, String::new()),
     }
 }
 
@@ -115,7 +116,7 @@ pub(super) fn metadata_from_wire(
     entity: Owner,
     part: &str,
 ) -> Result<OperationMetadata, WireError> {
-    let fingerprint = || Fingerprint::from_checked(part);
+    let fingerprint = || fingerprint_from_wire(part);
     let password = || PasswordId::new(part);
     let export = || ExportId::new(part);
     Ok(match kind {
@@ -134,10 +135,10 @@ pub(super) fn metadata_from_wire(
         Kind::UpdateBroker => OperationMetadata::UpdateBroker { id: broker(entity)? },
         Kind::DeleteBroker => OperationMetadata::DeleteBroker { id: broker(entity)? },
         Kind::AddCertificate => {
-            OperationMetadata::AddCertificate { owner: entity.into(), fingerprint: fingerprint() }
+            OperationMetadata::AddCertificate { owner: entity.into(), fingerprint: fingerprint()? }
         }
         Kind::DeleteCertificate => {
-            OperationMetadata::DeleteCertificate { owner: entity.into(), fingerprint: fingerprint() }
+            OperationMetadata::DeleteCertificate { owner: entity.into(), fingerprint: fingerprint()? }
         }
         Kind::AddPassword => OperationMetadata::AddPassword { owner: entity.into(), id: password() },
         Kind::DeletePassword => OperationMetadata::DeletePassword { owner: entity.into(), id: password() },
@@ -189,7 +190,7 @@ fn response_from_wire(response: Response, part: &str) -> Result<OperationRespons
         Response::Device(device) => OperationResponse::Device(Arc::new(device_from_wire(device)?).into()),
         Response::Broker(broker) => OperationResponse::Broker(Arc::new(broker_from_wire(broker)?)),
         Response::Certificate(certificate) => {
-            OperationResponse::Certificate(Arc::new(certificate_from_wire(certificate)?))
+            OperationResponse::Certificate(Arc::new(certificate_from_wire(&certificate)?))
         }
         Response::Password(password) => OperationResponse::Password(Box::new(AddedPassword {
             id: PasswordId::new(part),

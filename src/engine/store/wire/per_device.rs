@@ -134,8 +134,8 @@ fn certificate(mut outer: Fields<'_>) -> Option<Record> {
     let (owner, mut fields) = (owner(outer.message(1)?)?, outer.message(2)?);
     let mut certificate = Certificate::new(
         fields.bytes(1)?.try_into().ok()?,
-        Fingerprint::from_checked(fields.text(2)?),
-        fields.text(3)?.into(),
+        Fingerprint::from_digits(fields.text(2)?)?,
+        fields.text(3)?,
         time(fields.fixed(4)?),
     );
     certificate.last_used_at = optional_time(&mut fields, 5)?;

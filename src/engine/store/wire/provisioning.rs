@@ -55,7 +55,7 @@ pub(super) fn authority_to_wire(authority: &Authority) -> pb::Authority {
 pub(super) fn authority_from_wire(authority: pb::Authority) -> Result<Authority, WireError> {
     Ok(Authority {
         name: authority.name.into(),
-        certificate: certificate_from_wire(required(authority.certificate, "certificate")?)?,
+        certificate: certificate_from_wire(&required(authority.certificate, "certificate")?)?,
         subject_digest: digest(&authority.subject_digest, "subject digest")?,
         key_digest: digest(&authority.key_digest, "key digest")?,
         admits_any: authority.admits_any,
@@ -132,7 +132,7 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
         }
         Step::Admit(applicant) => ProvisioningChange::Admit(Box::new(Applicant {
             key_digest: digest(&applicant.key_digest, "key digest")?,
-            certificate: certificate_from_wire(required(applicant.certificate, "certificate")?)?,
+            certificate: certificate_from_wire(&required(applicant.certificate, "certificate")?)?,
             not_before_s: applicant.not_before_s,
             name: applicant.name.into(),
             fresh_id: DeviceId::new(applicant.fresh_id),

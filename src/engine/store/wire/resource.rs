@@ -229,17 +229,21 @@ pub(super) fn certificate_to_wire(certificate: &Certificate) -> pb::Certificate 
     pb::Certificate {
         digest: Bytes::copy_from_slice(&certificate.digest),
         fingerprint: certificate.fingerprint.to_string(),
-        certificate_data: certificate.certificate_data.to_string(),
+        certificate_data: certificate.certificate_data.text().into_owned(),
         created_at: certificate.created_at.nanoseconds,
         last_used_at: certificate.last_used_at.map(|at| at.nanoseconds),
     }
 }
 
-pub(super) fn certificate_from_wire(certificate: pb::Certificate) -> Result<Certificate, WireError> {
+pub(super) fn fingerprint_from_wire(digits: &str) -> Result<Fingerprint, WireError> {
+    Fingerprint::from_digits(digits).ok_or(WireError::Malformed { field: "certificate fingerprint" })
+}
+
+pub(super) fn certificate_from_wire(certificate: &pb::Certificate) -> Result<Certificate, WireError> {
     let mut decoded = Certificate::new(
         digest(&certificate.digest, "certificate digest")?,
-        Fingerprint::from_checked(certificate.fingerprint),
-        certificate.certificate_data.into(),
+        fingerprint_from_wire(&certificate.fingerprint)?,
+        &certificate.certificate_data,
         time(certificate.created_at),
     );
     decoded.last_used_at = certificate.last_used_at.map(time);

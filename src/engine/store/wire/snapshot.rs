@@ -365,7 +365,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Broker(broker) => Record::Broker(Arc::new(broker_from_wire(broker)?)),
         Item::Certificate(owned) => Record::Certificate {
             owner: owner_from_wire(owned.owner)?,
-            certificate: Arc::new(certificate_from_wire(required(owned.certificate, "certificate")?)?),
+            certificate: Arc::new(certificate_from_wire(&required(owned.certificate, "certificate")?)?),
         },
         Item::Password(owned) => Record::Password {
             owner: owner_from_wire(owned.owner)?,

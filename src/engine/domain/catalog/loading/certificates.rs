@@ -76,7 +76,7 @@ impl Catalog {
             self.insert_certificate(owner, Arc::clone(certificate));
             return Ok(());
         };
-        self.index.certificate_text_bytes += certificate.certificate_data.len();
+        self.index.certificate_text_bytes.0 += certificate.certificate_data.memory_bytes();
         let attached = self.devices.change(id, |record| {
             let before = DeviceExpiries::of(&record.credentials);
             record.credentials.add_certificate(Arc::clone(certificate));

@@ -75,7 +75,7 @@ impl Catalog {
         }
         let issuer = Arc::new(CrlIssuer {
             key_digest: authority.key_digest,
-            certificate: authority.certificate.certificate_data.to_string().into(),
+            certificate: authority.certificate.certificate_data.text().into_owned().into(),
             subjects,
             registry: registry.clone(),
             folder,

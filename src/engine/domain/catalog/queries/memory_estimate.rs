@@ -10,7 +10,7 @@ const SPACE_BYTES: u64 = 2000;
 /// Without the device's own fields.
 const DEVICE_BYTES: u64 = 260;
 /// Without the PEM text.
-const CERTIFICATE_BYTES: u64 = 440;
+const CERTIFICATE_BYTES: u64 = 340;
 const RESTORABLE_CERTIFICATE_BYTES: u64 = 70;
 const PASSWORD_BYTES: u64 = 170;
 const SESSION_BYTES: u64 = 400;
@@ -45,7 +45,7 @@ impl Catalog {
             parts.add(part, count as u64 * item_bytes);
         }
         parts.add(Devices, self.devices.device_bytes());
-        parts.add(Credentials, self.index.certificate_text_bytes as u64 + self.provisioning.memory_bytes());
+        parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
         let (messages, message_bytes) = self.stored_message_totals();
         parts.add(StoredMessages, message_bytes + messages * STORED_MESSAGE_BYTES);

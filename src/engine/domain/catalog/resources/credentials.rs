@@ -67,7 +67,7 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> Result<Arc<Certificate>, Rejection> {
         self.check_exists(owner)?;
-        let missing = || not_found(Resource::Certificate, fingerprint.as_str());
+        let missing = || not_found(Resource::Certificate, &fingerprint.to_string());
         let held = self.credentials_of(owner).ok_or_else(missing)?;
         let found =
             held.certificates.iter().position(|held| held.fingerprint == *fingerprint).ok_or_else(missing)?;
@@ -162,14 +162,14 @@ impl Catalog {
         for (location, text) in input.texts {
             match location {
                 CertificateLocation::Credential { digest, created_at } => {
-                    self.replace_certificate_text(&digest, created_at, text);
+                    self.replace_certificate_text(&digest, created_at, &text);
                 }
                 CertificateLocation::Operation(id) => {
                     let Some(operation) = self.operation(&id) else { continue };
                     let OperationResponse::Certificate(certificate) = &operation.response else {
                         continue;
                     };
-                    let certificate = Arc::new(certificate.with_text(text));
+                    let certificate = Arc::new(certificate.with_text(&text));
                     let response = OperationResponse::Certificate(certificate);
                     let cleaned = Arc::new(Operation { response, ..Operation::clone(operation) });
                     self.operations.insert(&cleaned);
@@ -179,12 +179,7 @@ impl Catalog {
         self.certificates_are_clean |= input.is_last;
     }
 
-    fn replace_certificate_text(
-        &mut self,
-        digest: &CertificateDigest,
-        created_at: Timestamp,
-        text: Arc<str>,
-    ) {
+    fn replace_certificate_text(&mut self, digest: &CertificateDigest, created_at: Timestamp, text: &str) {
         let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
         let replaced = self.change_certificates(&owner, |held| {
             let stored = held
@@ -254,7 +249,7 @@ impl Catalog {
 
     fn index_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
         self.index.certificates.insert(certificate.digest, owner.clone());
-        self.index.certificate_text_bytes += certificate.certificate_data.len();
+        self.index.certificate_text_bytes.0 += certificate.certificate_data.memory_bytes();
         if let Some(principal) = self.principal(owner.id()) {
             self.index.certificate_order.insert(principal.space(), certificate);
         }
@@ -263,7 +258,7 @@ impl Catalog {
     /// The owner must still exist.
     fn unindex_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
         self.index.certificates.remove(&certificate.digest);
-        self.index.certificate_text_bytes -= certificate.certificate_data.len();
+        self.index.certificate_text_bytes.0 -= certificate.certificate_data.memory_bytes();
         self.restorable.remove(&certificate.digest);
         if let Some(principal) = self.principal(owner.id()) {
             self.index.certificate_order.remove(&principal.space(), certificate);
@@ -281,7 +276,7 @@ impl Catalog {
 }
 
 pub(in crate::domain::catalog) fn new_certificate(at: Timestamp, input: NewCertificate) -> Certificate {
-    Certificate::new(input.digest, input.fingerprint, input.certificate_data, at)
+    Certificate::new(input.digest, input.fingerprint, &input.certificate_data, at)
 }
 
 pub(super) fn new_password(at: Timestamp, input: NewPassword) -> Password {

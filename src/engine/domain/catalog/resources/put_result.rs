@@ -127,7 +127,7 @@ impl fmt::Display for Difference {
             }
             Self::Entry { word, key, .. } => write!(f, "{word} {key}"),
             Self::Certificate { fingerprint, is_added } => {
-                let digits = fingerprint.as_str().get(..FINGERPRINT_DIGITS).unwrap_or_default();
+                let digits = &fingerprint.to_string()[..FINGERPRINT_DIGITS];
                 write!(f, "certificate {digits}{}", removed(is_added))
             }
             Self::Password { id, is_added } => write!(f, "password {id}{}", removed(is_added)),

@@ -15,7 +15,7 @@ use crate::domain::timestamp::Timestamp;
 
 fn stored(number: u8) -> Certificate {
     let it = certificate(number);
-    Certificate::new(it.digest, it.fingerprint, it.certificate_data, at(1))
+    Certificate::new(it.digest, it.fingerprint, &it.certificate_data, at(1))
 }
 
 pub(super) fn add_authority(registry: &str) -> Command {

@@ -76,7 +76,7 @@ fn a_certificate_belongs_to_one_entity_of_the_whole_server() {
     let found = fixture.catalog.by_certificate(&[1; 32]).expect("registered");
     assert_eq!(found.principal, device_principal("d1", "r"));
     let stored = &fixture.catalog.certificates_of(&owner("d1")).expect("exists")[0];
-    assert_eq!(stored.certificate_data, certificate(1).certificate_data, "byte for byte");
+    assert_eq!(stored.certificate_data.text(), *certificate(1).certificate_data, "byte for byte");
 
     let twice = NewCredentials { certificates: vec![certificate(2), certificate(2)], password: None };
     let create = Change::CreateDevice(CreateDevice { credentials: twice, ..device("d9", "r") });

@@ -96,7 +96,7 @@ impl Generator {
             applicant.key_digest = RENEWING_KEY;
             applicant.certificate.digest = new.digest;
             applicant.certificate.fingerprint = new.fingerprint.clone();
-            applicant.certificate = applicant.certificate.with_text(new.certificate_data.clone());
+            applicant.certificate = applicant.certificate.with_text(&new.certificate_data);
             applicant.certificate.created_at = self.now;
             applicant.registered = Some(RegisteredCertificate {
                 digest: registered.digest,
