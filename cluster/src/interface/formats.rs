@@ -20,6 +20,8 @@ pub(crate) const FORMAT_OF_SEGMENT_LOG: u32 = 5;
 pub(crate) const FORMAT_OF_ELECTION_COPIES: u32 = 7;
 /// From this format on, snapshot files have an XXH3 checksum instead of SHA-256.
 pub(crate) const FORMAT_OF_XXH3_SNAPSHOTS: u32 = 7;
+/// From this format on, the body of a snapshot file is compressed.
+pub(crate) const FORMAT_OF_COMPRESSED_SNAPSHOTS: u32 = 10;
 
 /// A release of the program, as other nodes see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

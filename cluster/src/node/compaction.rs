@@ -1,9 +1,9 @@
 //! Decides when the catalog takes a snapshot, and how much of the log stays behind that snapshot.
 //!
-//! Both follow from one *log budget*: the size of the newest snapshot, as far as the disk has room. A snapshot is due
-//! once the log has grown by the budget, so snapshots write in proportion to the log, however large the catalog is. A
-//! large, busy catalog takes an *early snapshot* before that, which limits the replay after a crash. At least the
-//! budget stays behind a snapshot, so a returning peer needs a snapshot only if that is cheaper than the log.
+//! Both follow from one *log budget*: the uncompressed size of the newest snapshot, as far as the disk has room. A
+//! snapshot is due once the log has grown by the budget, so snapshots write in proportion to the log, however large the
+//! catalog is. A large, busy catalog takes an *early snapshot* before that, which limits the replay after a crash. At
+//! least the budget stays behind a snapshot, so a returning peer needs a snapshot only if that is cheaper than the log.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 use crate::interface::options::NodeOptions;
+use crate::storage::snapshot::format::SnapshotSize;
 
 /// What a log entry counts in the budget besides its commands. Storing and sending an entry costs far more than its
 /// size suggests.
@@ -23,6 +24,16 @@ const ENTRY_REPLAY_BYTES: u64 = 64;
 /// An early snapshot is due when the replay size reaches this share of the newest snapshot, in percent. That is about
 /// 0.64 wakes per device, with 950 bytes per device and 400 per wake.
 const EARLY_PERCENT: u64 = 27;
+
+/// After a compressed snapshot, an early one is due sooner: at this share of the uncompressed size, in percent.
+const COMPRESSED_EARLY_PERCENT: u64 = 10;
+
+/// The lower limit of [`COMPRESSED_EARLY_PERCENT`] as a share of the file, in percent. A catalog that compresses poorly
+/// thus writes at most a quarter more than without compression.
+const COMPRESSED_EARLY_FILE_PERCENT_MIN: u64 = 22;
+
+/// The lower limit of [`COMPRESSED_EARLY_PERCENT`] in bytes. A shorter replay is not worth more snapshots.
+const COMPRESSED_EARLY_BYTES_MIN: u64 = 160_000_000;
 
 /// A catalog takes no early snapshots if they would be due before [`NodeOptions::snapshot_log_bytes`] divided by this.
 const EARLY_DIVISOR: u64 = 8;
@@ -69,7 +80,7 @@ pub(super) struct LogMeasurements {
     pub(super) applied_bytes: u64,
     /// The part of `applied_bytes` that the newest snapshot does not cover.
     pub(super) bytes_since_snapshot: u64,
-    pub(super) snapshot_file_bytes: u64,
+    pub(super) snapshot_size: SnapshotSize,
     pub(super) free_bytes: u64,
     pub(super) total_bytes: u64,
     /// Whether the cluster has other members.
@@ -81,8 +92,8 @@ pub(super) struct LogMeasurements {
 impl LogMeasurements {
     fn budget_bytes(&self) -> u64 {
         let free_bytes_min = (self.total_bytes / 100 * FREE_PERCENT_MIN).min(FREE_BYTES_ENOUGH);
-        match self.free_bytes >= free_bytes_min + 2 * self.snapshot_file_bytes {
-            true => self.snapshot_file_bytes.min(self.total_bytes / 100 * BUDGET_PERCENT_MAX),
+        match self.free_bytes >= free_bytes_min + 2 * self.snapshot_size.file_bytes {
+            true => self.snapshot_size.uncompressed_bytes.min(self.total_bytes / 100 * BUDGET_PERCENT_MAX),
             false => 0,
         }
     }
@@ -98,7 +109,14 @@ impl LogMeasurements {
 
     /// The replay size at which an early snapshot is due. `None` for a small catalog.
     fn early_bytes(&self, options: &NodeOptions) -> Option<u64> {
-        let bytes = self.snapshot_file_bytes * EARLY_PERCENT / 100;
+        let SnapshotSize { file_bytes, uncompressed_bytes } = self.snapshot_size;
+        let mut bytes = uncompressed_bytes * EARLY_PERCENT / 100;
+        if file_bytes < uncompressed_bytes {
+            let sooner = (uncompressed_bytes * COMPRESSED_EARLY_PERCENT / 100)
+                .max(file_bytes * COMPRESSED_EARLY_FILE_PERCENT_MIN / 100)
+                .max(COMPRESSED_EARLY_BYTES_MIN);
+            bytes = bytes.min(sooner);
+        }
         (bytes > options.snapshot_log_bytes / EARLY_DIVISOR).then_some(bytes)
     }
 
@@ -117,9 +135,9 @@ impl LogMeasurements {
     /// Whether replaying the log would take clearly longer than writing a snapshot, and the disk has ample room for the
     /// snapshot above `reserve_bytes`.
     pub(super) fn is_shutdown_snapshot_due(&self, reserve_bytes: u64) -> bool {
-        let expected_bytes_max = self.snapshot_file_bytes + self.bytes_since_snapshot;
+        let expected_bytes_max = self.snapshot_size.file_bytes + self.bytes_since_snapshot;
         self.replay_bytes() >= SHUTDOWN_REPLAY_BYTES_MIN.get()
-            && self.replay_bytes() >= self.snapshot_file_bytes / SHUTDOWN_SNAPSHOT_RATIO_MAX
+            && self.replay_bytes() >= self.snapshot_size.uncompressed_bytes / SHUTDOWN_SNAPSHOT_RATIO_MAX
             && self.free_bytes.saturating_sub(reserve_bytes) >= 2 * expected_bytes_max
     }
 
@@ -187,6 +205,10 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const GIB: u64 = 1 << 30;
 
+    fn uncompressed(bytes: u64) -> SnapshotSize {
+        SnapshotSize { file_bytes: bytes, uncompressed_bytes: bytes }
+    }
+
     /// A catalog of 1 GiB on a large disk, with `entries` of 512 command bytes after its snapshot.
     fn large_catalog(snapshot_position: u64, entries: u64) -> LogMeasurements {
         LogMeasurements {
@@ -196,7 +218,7 @@ mod tests {
             purged_position: 0,
             applied_bytes: (snapshot_position + entries) * 512,
             bytes_since_snapshot: entries * 512,
-            snapshot_file_bytes: GIB,
+            snapshot_size: uncompressed(GIB),
             free_bytes: 50 * GIB,
             total_bytes: 100 * GIB,
             has_peers: true,
@@ -225,7 +247,8 @@ mod tests {
         let options = NodeOptions::new("unused");
         let is_due = |log: LogMeasurements| log.is_snapshot_due(&options);
         assert!(!is_due(large_catalog(7, 500_000)) && is_due(large_catalog(7, 510_000)));
-        let small = |entries| LogMeasurements { snapshot_file_bytes: MIB, ..large_catalog(7, entries) };
+        let small =
+            |entries| LogMeasurements { snapshot_size: uncompressed(MIB), ..large_catalog(7, entries) };
         assert!(!is_due(small(49_999)) && is_due(small(50_000)));
         let crowded = |entries| LogMeasurements { free_bytes: 9 * GIB, ..large_catalog(7, entries) };
         assert!(!is_due(crowded(49_999)) && is_due(crowded(50_000)));
@@ -235,7 +258,7 @@ mod tests {
     fn fleet(devices: u64, wakes: u64, entries_percent: u64) -> LogMeasurements {
         LogMeasurements {
             bytes_since_snapshot: wakes * 400,
-            snapshot_file_bytes: devices * 950,
+            snapshot_size: uncompressed(devices * 950),
             ..large_catalog(7, wakes * entries_percent / 100)
         }
     }
@@ -261,6 +284,22 @@ mod tests {
             assert_eq!(wakes_until_due(&usual, devices, 2), 167_800, "64 MiB");
             assert_eq!(wakes_until_due(&usual, devices, 300), 16_700, "50,000 entries");
         }
+    }
+
+    #[test]
+    fn only_a_large_catalog_that_compresses_well_takes_earlier_snapshots() {
+        let early_mb = |uncompressed_mb: u64, file_percent: u64| {
+            let uncompressed_bytes = uncompressed_mb * 1_000_000;
+            let size =
+                SnapshotSize { file_bytes: uncompressed_bytes * file_percent / 100, uncompressed_bytes };
+            let log = LogMeasurements { snapshot_size: size, ..large_catalog(7, 0) };
+            assert_eq!(log.budget_bytes(), uncompressed_bytes, "the log stays as long");
+            log.early_bytes(&NodeOptions::new("unused")).map(|bytes| bytes / 1_000_000)
+        };
+        assert_eq!([100, 45].map(|percent| early_mb(30, percent)), [None, None]);
+        assert_eq!([100, 45].map(|percent| early_mb(590, percent)), [Some(159), Some(159)]);
+        assert_eq!([100, 45].map(|percent| early_mb(1000, percent)), [Some(270), Some(160)]);
+        assert_eq!([100, 90, 45, 5].map(|percent| early_mb(4000, percent)), [1080, 792, 400, 400].map(Some));
     }
 
     #[test]
@@ -294,7 +333,7 @@ mod tests {
             (2 << 20) - 503_316,
             "two budgets, less the entries until the early snapshot"
         );
-        assert_eq!(kept(|log| log.snapshot_file_bytes = 1000), 256);
+        assert_eq!(kept(|log| log.snapshot_size = uncompressed(1000)), 256);
         assert_eq!(kept(|log| log.has_peers = false), 256);
         assert_eq!(kept(|log| log.free_bytes = 9 * GIB), 256);
         assert_eq!(

@@ -420,7 +420,7 @@ impl<R: Replica> ClusterNode<R> {
             applied_position: position(shared.machine.applied_index()),
             snapshot_position: position(snapshots.current_index()),
             bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
-            snapshot_file_bytes: snapshots.current_bytes(),
+            snapshot_size: snapshots.current_size(),
             free_bytes: shared.guard.free_bytes(),
             ..LogMeasurements::default()
         };

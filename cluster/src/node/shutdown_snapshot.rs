@@ -51,7 +51,7 @@ impl AwaitedSnapshot {
             let Some(bytes) = snapshots.progress_bytes() else { return true };
             let now = Instant::now();
             // The previous snapshot is the best estimate of the size.
-            let remaining = (snapshots.current_bytes().saturating_sub(bytes), self.deadline - now);
+            let remaining = (snapshots.current_size().file_bytes.saturating_sub(bytes), self.deadline - now);
             if !can_finish((bytes.saturating_sub(initial_bytes), now - start), remaining) {
                 return false;
             }

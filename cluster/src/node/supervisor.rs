@@ -298,7 +298,7 @@ fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements 
         purged_position: position(metrics.purged.map(|id| id.index)),
         applied_bytes: shared.machine.applied_bytes(),
         bytes_since_snapshot: shared.machine.bytes_since_snapshot(),
-        snapshot_file_bytes: snapshots.current_bytes(),
+        snapshot_size: snapshots.current_size(),
         free_bytes: shared.guard.free_bytes(),
         total_bytes: shared.guard.total_bytes(),
         has_peers: membership.nodes().nth(1).is_some(),

@@ -3,18 +3,20 @@
 //! | Bytes | Content |
 //! |---|---|
 //! | 8 | magic `RKSNAP\r\n`: a copy in text mode is noticed |
-//! | 4 | file format, little-endian: 1 or 2 |
+//! | 4 | file format, little-endian: 1, 2 or 3 |
 //! | 4 | length of the header, little-endian |
 //! | … | header, a protobuf record |
 //! | … | body: the replica's bytes |
 //! | 8 | length of the body, little-endian: known only once it is written |
 //! | 32 | checksum of everything before |
 //!
-//! The file formats differ only in the checksum. Format 1 has SHA-256. Format 2 has XXH3-128, little-endian and padded
-//! with zeros, which is about ten times as fast on processors without SHA extensions.
+//! The checksum of format 1 is SHA-256. Later formats have XXH3-128, little-endian and padded with zeros, which is
+//! about ten times as fast on processors without SHA extensions. In format 3, the body is the replica's bytes in
+//! compressed [`blocks`](super::blocks), followed by their uncompressed length in 8 bytes, little-endian.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -22,8 +24,9 @@ use prost::Message;
 use ring::digest::{Context, SHA256};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::blocks::{BlockReader, BlockWriter};
 use crate::entries::record::SnapshotHeader;
-use crate::interface::formats::FORMAT_OF_XXH3_SNAPSHOTS;
+use crate::interface::formats::{FORMAT_OF_COMPRESSED_SNAPSHOTS, FORMAT_OF_XXH3_SNAPSHOTS};
 use crate::interface::replica::SnapshotView;
 use crate::storage::disk::{DiskGuard, Importance};
 use crate::storage::files::read_array;
@@ -31,11 +34,14 @@ use crate::storage::paced_writer::PacedWriter;
 
 const MAGIC: &[u8; 8] = b"RKSNAP\r\n";
 const SHA256_FORMAT: u32 = 1;
-/// The newest file format.
 const XXH3_FORMAT: u32 = 2;
+/// The newest file format.
+const COMPRESSED_FORMAT: u32 = 3;
 const CHECKSUM_BYTES: usize = 32;
 const PREFIX_BYTES: u64 = 16;
 const TRAILER_BYTES: u64 = 40;
+/// The uncompressed length at the end of a compressed body.
+const LENGTH_BYTES: u64 = 8;
 /// Large enough to list tens of thousands of nodes. Limits the allocation that a damaged length can cause.
 const HEADER_BYTES_MAX: u32 = 4 * 1024 * 1024;
 const COPY_BYTES: usize = 64 * 1024;
@@ -49,7 +55,7 @@ pub(crate) enum FormatError {
     Read(#[from] io::Error),
     #[error("it must begin with the snapshot mark")]
     Magic,
-    #[error("its format is {0}, newest known format is {XXH3_FORMAT}")]
+    #[error("its format is {0}, newest known format is {COMPRESSED_FORMAT}")]
     UnknownFormat(u32),
     #[error("its header must be at most {HEADER_BYTES_MAX} bytes long (says {0})")]
     HeaderLength(u32),
@@ -68,6 +74,8 @@ pub(crate) struct Verified {
     file: File,
     body_offset: u64,
     body_bytes: u64,
+    /// The length of the replica's bytes, if the body is compressed.
+    uncompressed_bytes: Option<u64>,
 }
 
 impl Verified {
@@ -85,15 +93,18 @@ impl Verified {
         }
         let mut file = BufReader::with_capacity(COPY_BYTES, file);
         let prefix = read_array::<{ PREFIX_BYTES as usize }>(&mut file)?;
-        let (checksum, header_bytes) = parse_prefix(&prefix)?;
-        let mut source = Hashing { inner: file, checksum };
+        let (format, header_bytes) = parse_prefix(&prefix)?;
+        let mut source = Hashing { inner: file, checksum: Checksum::of_format(format) };
         source.checksum.update(&prefix);
         let mut header = vec![0; header_bytes as usize];
         source.read_exact(&mut header)?;
         let body_offset = PREFIX_BYTES + u64::from(header_bytes);
-        let body_bytes = found
-            .checked_sub(body_offset + TRAILER_BYTES)
-            .ok_or(FormatError::Length { expected: body_offset + TRAILER_BYTES, found })?;
+        let is_compressed = format == COMPRESSED_FORMAT;
+        let bytes_min = body_offset + if is_compressed { LENGTH_BYTES } else { 0 } + TRAILER_BYTES;
+        if found < bytes_min {
+            return Err(FormatError::Length { expected: bytes_min, found });
+        }
+        let body_bytes = found - body_offset - TRAILER_BYTES;
         io::copy(&mut (&mut source).take(body_bytes), &mut io::sink())?;
         let stated = u64::from_le_bytes(read_array(&mut source)?);
         if read_array::<CHECKSUM_BYTES>(&mut source.inner)? != source.checksum.finish() {
@@ -103,33 +114,69 @@ impl Verified {
             return Err(FormatError::Length { expected: body_offset + stated + TRAILER_BYTES, found });
         }
         let header = SnapshotHeader::decode(&header[..])?;
-        Ok(Verified { header, file: source.inner.into_inner(), body_offset, body_bytes })
+        let file = source.inner.into_inner();
+        let uncompressed_bytes =
+            is_compressed.then(|| stated_uncompressed_bytes(&file, found)).transpose()?;
+        Ok(Verified { header, file, body_offset, body_bytes, uncompressed_bytes })
     }
 
     /// The replica's bytes.
     pub(crate) fn body(&self) -> io::Result<io::Take<impl Read + '_>> {
         let mut file = &self.file;
         file.seek(SeekFrom::Start(self.body_offset))?;
-        Ok(BufReader::with_capacity(COPY_BYTES, file).take(self.body_bytes))
+        let stored = BufReader::with_capacity(COPY_BYTES, file);
+        let body: Box<dyn Read + '_> = match self.uncompressed_bytes {
+            Some(bytes) => Box::new(BlockReader::new(stored.take(self.body_bytes - LENGTH_BYTES), bytes)),
+            None => Box::new(stored),
+        };
+        Ok(body.take(self.uncompressed_bytes.unwrap_or(self.body_bytes)))
     }
 }
 
-/// Returns a new checksum of the file's format, and the length of the header.
-fn parse_prefix(mut prefix: &[u8]) -> Result<(Checksum, u32), FormatError> {
+/// The size of a snapshot.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SnapshotSize {
+    pub(crate) file_bytes: u64,
+    /// The length of the replica's bytes if the file is compressed, and otherwise that of the file. The time to write
+    /// or load the snapshot depends on this.
+    pub(crate) uncompressed_bytes: u64,
+}
+
+impl SnapshotSize {
+    /// Reads only the beginning and the end of a file that was just written or verified.
+    pub(crate) fn of(path: &Path) -> io::Result<SnapshotSize> {
+        let mut file = File::open(path)?;
+        let file_bytes = file.metadata()?.len();
+        let uncompressed_bytes = match parse_prefix(&read_array::<{ PREFIX_BYTES as usize }>(&mut file)?) {
+            Ok((COMPRESSED_FORMAT, _)) => stated_uncompressed_bytes(&file, file_bytes)?,
+            _ => file_bytes,
+        };
+        Ok(SnapshotSize { file_bytes, uncompressed_bytes })
+    }
+}
+
+/// The last field of the body of a compressed snapshot that ends at `end`.
+fn stated_uncompressed_bytes(file: &File, end: u64) -> io::Result<u64> {
+    let mut length = [0; LENGTH_BYTES as usize];
+    file.read_exact_at(&mut length, end.saturating_sub(TRAILER_BYTES + LENGTH_BYTES))?;
+    Ok(u64::from_le_bytes(length))
+}
+
+/// Returns the file format and the length of the header.
+fn parse_prefix(mut prefix: &[u8]) -> Result<(u32, u32), FormatError> {
     let source = &mut prefix;
     if &read_array::<8>(source)? != MAGIC {
         return Err(FormatError::Magic);
     }
-    let checksum = match u32::from_le_bytes(read_array(source)?) {
-        SHA256_FORMAT => Checksum::sha256(),
-        XXH3_FORMAT => Checksum::xxh3(),
-        unknown => return Err(FormatError::UnknownFormat(unknown)),
-    };
+    let format = u32::from_le_bytes(read_array(source)?);
+    if !(SHA256_FORMAT..=COMPRESSED_FORMAT).contains(&format) {
+        return Err(FormatError::UnknownFormat(format));
+    }
     let header_bytes = u32::from_le_bytes(read_array(source)?);
     if header_bytes > HEADER_BYTES_MAX {
         return Err(FormatError::HeaderLength(header_bytes));
     }
-    Ok((checksum, header_bytes))
+    Ok((format, header_bytes))
 }
 
 /// The conditions that abort writing a snapshot, and the progress of the write.
@@ -157,10 +204,12 @@ pub(crate) fn write(
 ) -> io::Result<()> {
     let file = BufWriter::with_capacity(COPY_BYTES, PacedWriter::new(file));
     // The header has the data format at the snapshot's log index. Every release that supports it can read the file.
-    let (format, checksum) = match &header.nodes {
-        Some(nodes) if nodes.format >= FORMAT_OF_XXH3_SNAPSHOTS => (XXH3_FORMAT, Checksum::xxh3()),
-        _ => (SHA256_FORMAT, Checksum::sha256()),
+    let format = match &header.nodes {
+        Some(nodes) if nodes.format >= FORMAT_OF_COMPRESSED_SNAPSHOTS => COMPRESSED_FORMAT,
+        Some(nodes) if nodes.format >= FORMAT_OF_XXH3_SNAPSHOTS => XXH3_FORMAT,
+        _ => SHA256_FORMAT,
     };
+    let checksum = Checksum::of_format(format);
     let mut sink = Hashing { inner: Limited { inner: file, limits, unchecked: 0 }, checksum };
     let header = header.encode_to_vec();
     let header_bytes = u32::try_from(header.len()).map_err(io::Error::other)?;
@@ -169,7 +218,14 @@ pub(crate) fn write(
     sink.write_all(&header_bytes.to_le_bytes())?;
     sink.write_all(&header)?;
     let mut body = Counting { inner: &mut sink, bytes: 0 };
-    view.write(&mut body)?;
+    if format == COMPRESSED_FORMAT {
+        let mut blocks = BlockWriter::new(&mut body);
+        view.write(&mut blocks)?;
+        let uncompressed_bytes = blocks.finish()?;
+        body.write_all(&uncompressed_bytes.to_le_bytes())?;
+    } else {
+        view.write(&mut body)?;
+    }
     let body_bytes = body.bytes;
     sink.write_all(&body_bytes.to_le_bytes())?;
     sink.inner.write_all(&sink.checksum.finish())?;
@@ -185,12 +241,11 @@ enum Checksum {
 }
 
 impl Checksum {
-    fn sha256() -> Checksum {
-        Checksum::Sha256(Box::new(Context::new(&SHA256)))
-    }
-
-    fn xxh3() -> Checksum {
-        Checksum::Xxh3(Box::default())
+    fn of_format(format: u32) -> Checksum {
+        match format {
+            SHA256_FORMAT => Checksum::Sha256(Box::new(Context::new(&SHA256))),
+            _ => Checksum::Xxh3(Box::default()),
+        }
     }
 
     fn update(&mut self, bytes: &[u8]) {
@@ -292,7 +347,7 @@ mod tests {
     use crate::entries::record::NodesRecord;
     use crate::interface::disk_space::StatvfsProbe;
 
-    struct Text(&'static str);
+    struct Text(String);
 
     impl SnapshotView for Text {
         fn write(&self, sink: &mut dyn Write) -> io::Result<()> {
@@ -300,7 +355,7 @@ mod tests {
         }
     }
 
-    fn written(text: &'static str, data_format: u32) -> (tempfile::TempDir, std::path::PathBuf) {
+    fn written(text: &str, data_format: u32) -> (tempfile::TempDir, std::path::PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one.snap");
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
@@ -308,34 +363,51 @@ mod tests {
         let header = SnapshotHeader { cluster_id: "c".to_owned(), nodes, ..SnapshotHeader::default() };
         let limits =
             WriteLimits { guard: &guard, stop: &AtomicBool::new(false), written_bytes: &AtomicU64::new(0) };
-        write(File::create(&path).unwrap(), &header, &Text(text), limits).unwrap();
+        write(File::create(&path).unwrap(), &header, &Text(text.to_owned()), limits).unwrap();
         (dir, path)
     }
 
     #[test]
     fn what_was_written_is_read() {
-        let (_dir, path) = written("the state", 7);
-        let verified = Verified::open(&path).unwrap();
-        assert_eq!(verified.header.cluster_id, "c");
-        for _twice in 0..2 {
-            let mut text = String::new();
-            verified.body().unwrap().read_to_string(&mut text).unwrap();
-            assert_eq!(text, "the state");
+        for (written_text, data_format) in [("the state", 7), ("", 7), ("the state", 10), ("", 10)] {
+            let (_dir, path) = written(written_text, data_format);
+            let verified = Verified::open(&path).unwrap();
+            assert_eq!(verified.header.cluster_id, "c");
+            for _twice in 0..2 {
+                let mut text = String::new();
+                verified.body().unwrap().read_to_string(&mut text).unwrap();
+                assert_eq!(text, written_text);
+            }
         }
     }
 
     #[test]
-    fn an_empty_body_is_valid() {
-        let (_dir, path) = written("", 7);
-        assert!(Verified::open(&path).is_ok());
+    fn the_body_is_compressed_from_data_format_10_on() {
+        let text = "a device and its state ".repeat(20_000);
+        let [plain, compressed] = [9, 10].map(|it| SnapshotSize::of(&written(&text, it).1).unwrap());
+        assert!(plain.file_bytes > text.len() as u64 && plain.uncompressed_bytes == plain.file_bytes);
+        assert!(compressed.file_bytes < plain.file_bytes / 10);
+        assert_eq!(compressed.uncompressed_bytes, text.len() as u64);
+    }
+
+    /// A backup with queues has an attachment after its snapshot.
+    #[test]
+    fn a_compressed_snapshot_is_read_from_the_beginning_of_a_longer_file() {
+        let (_dir, path) = written("the state", 10);
+        let snapshot = std::fs::read(&path).unwrap();
+        std::fs::write(&path, [&snapshot[..], &[7; 100]].concat()).unwrap();
+        let verified = Verified::within(File::open(&path).unwrap(), snapshot.len() as u64).unwrap();
+        assert_eq!(io::read_to_string(verified.body().unwrap()).unwrap(), "the state");
     }
 
     #[test]
-    fn the_checksum_is_sha256_until_the_cluster_writes_format_7() {
+    fn the_file_format_follows_the_data_format() {
         let sha256: fn(&[u8]) -> Vec<u8> = |content| ring::digest::digest(&SHA256, content).as_ref().to_vec();
         let xxh3: fn(&[u8]) -> Vec<u8> =
             |content| [xxhash_rust::xxh3::xxh3_128(content).to_le_bytes(), [0; 16]].concat();
-        for (data_format, file_format, expected) in [(0, 1, sha256), (6, 1, sha256), (7, 2, xxh3)] {
+        for (data_format, file_format, expected) in
+            [(0, 1, sha256), (6, 1, sha256), (7, 2, xxh3), (9, 2, xxh3), (10, 3, xxh3)]
+        {
             let (_dir, path) = written("state", data_format);
             let file = std::fs::read(&path).unwrap();
             let (content, checksum) = file.split_at(file.len() - CHECKSUM_BYTES);
@@ -349,6 +421,7 @@ mod tests {
     fn every_flipped_bit_and_every_cut_is_noticed() {
         check_damage_is_noticed(6);
         check_damage_is_noticed(7);
+        check_damage_is_noticed(10);
     }
 
     fn check_damage_is_noticed(data_format: u32) {
@@ -372,9 +445,9 @@ mod tests {
     fn a_newer_format_is_named() {
         let (_dir, path) = written("state", 7);
         let mut bytes = std::fs::read(&path).unwrap();
-        bytes[8] = 3;
+        bytes[8] = 4;
         std::fs::write(&path, &bytes).unwrap();
         let error = Verified::open(&path).unwrap_err();
-        assert_eq!(error.to_string(), "its format is 3, newest known format is 2");
+        assert_eq!(error.to_string(), "its format is 4, newest known format is 3");
     }
 }

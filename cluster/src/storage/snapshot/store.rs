@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
-use super::format::{self, Verified};
+use super::format::{self, SnapshotSize, Verified};
 use crate::entries::raft::{LogId, Snapshot, SnapshotFile, SnapshotMeta};
 use crate::entries::record::{self, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, NodeSnapshotError};
@@ -47,6 +47,7 @@ pub(crate) struct SnapshotStore {
 #[derive(Default)]
 struct State {
     current: Option<(SnapshotMeta, SnapshotFile)>,
+    current_size: SnapshotSize,
     last_serial: u64,
     /// The snapshot that was verified on arrival and awaits installation. The next snapshot releases it.
     arrived: Option<(PathBuf, Verified)>,
@@ -81,9 +82,8 @@ impl SnapshotStore {
         let invalid = |rule: String| ClusterStartError::SnapshotInvalid { path: path.clone(), rule };
         let verified = store.verify(&path).map_err(invalid)?;
         let meta = meta(&verified.header).map_err(|error| invalid(error.to_string()))?;
-        let bytes = std::fs::metadata(&path).map_err(io_error("read", &path))?.len();
-        store.guard.snapshot_bytes.store(bytes, Ordering::Relaxed);
-        store.state.lock().current = Some((meta, SnapshotFile { path: path.clone() }));
+        let size = SnapshotSize::of(&path).map_err(io_error("read", &path))?;
+        store.set_current(&mut store.state.lock(), (meta, SnapshotFile { path: path.clone() }), size);
         Ok((store, Some(verified)))
     }
 
@@ -144,8 +144,13 @@ impl SnapshotStore {
     }
 
     /// The size of the newest snapshot; 0 if there is none.
-    pub(crate) fn current_bytes(&self) -> u64 {
-        self.guard.snapshot_bytes.load(Ordering::Relaxed)
+    pub(crate) fn current_size(&self) -> SnapshotSize {
+        self.state.lock().current_size
+    }
+
+    fn set_current(&self, state: &mut State, current: (SnapshotMeta, SnapshotFile), size: SnapshotSize) {
+        (state.current, state.current_size) = (Some(current), size);
+        self.guard.snapshot_bytes.store(size.file_bytes, Ordering::Relaxed);
     }
 
     /// The file of the newest snapshot.
@@ -248,15 +253,14 @@ impl SnapshotStore {
     /// Gives a complete and synced file its final name and removes the snapshots that are no longer kept.
     fn publish(&self, temporary: &Path, name: Name, meta: SnapshotMeta) -> io::Result<Snapshot> {
         let path = self.path(name);
-        let bytes = std::fs::metadata(temporary)?.len();
+        let size = SnapshotSize::of(temporary)?;
         std::fs::rename(temporary, &path)?;
         sync_parent(&path)?;
         let file = SnapshotFile { path };
         let mut state = self.state.lock();
         state.arrived = None;
         if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id) {
-            state.current = Some((meta.clone(), file.clone()));
-            self.guard.snapshot_bytes.store(bytes, Ordering::Relaxed);
+            self.set_current(&mut state, (meta.clone(), file.clone()), size);
         }
         drop(state);
         self.prune();
