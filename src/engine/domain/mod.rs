@@ -22,6 +22,7 @@
 //!   session has an [`external_credential`] with a [`label_source`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
 //!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`], [`der`];
+//! * memory layout: large tables keep their idle records [`packed`];
 //! * for tests: [`visits`] counts the work that must not grow with the fleet.
 //!
 //! "Format N" in comments is the cluster's data format version. "Broker" is a broker namespace, and an "entity" is a
@@ -54,6 +55,7 @@ pub mod monitoring;
 pub mod names;
 mod narrow;
 pub mod obstacle;
+mod packed;
 pub mod pattern;
 pub mod permission;
 pub mod placement;

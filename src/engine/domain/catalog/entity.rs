@@ -13,6 +13,7 @@ use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
 use crate::domain::label_source::LabelClaims;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
+use crate::domain::packed::Pack;
 use crate::domain::pattern::DeviceAttributes;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rights::Rules;
@@ -84,6 +85,25 @@ pub enum Owner {
     Registry(RegistryId),
     Device(DeviceId),
     Broker(BrokerId),
+}
+
+impl Pack for Owner {
+    fn pack(&self, bytes: &mut Vec<u8>) {
+        bytes.push(match self {
+            Self::Registry(_) => b'r',
+            Self::Device(_) => b'd',
+            Self::Broker(_) => b'b',
+        });
+        SmolStr::new(self.id()).pack(bytes);
+    }
+
+    fn unpack(bytes: &mut &[u8]) -> Self {
+        match (u8::unpack(bytes), SmolStr::unpack(bytes)) {
+            (b'r', id) => Self::Registry(RegistryId::new(id)),
+            (b'd', id) => Self::Device(DeviceId::new(id)),
+            (_, id) => Self::Broker(BrokerId::new(id)),
+        }
+    }
 }
 
 impl Owner {

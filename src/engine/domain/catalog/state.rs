@@ -42,6 +42,7 @@ use super::silence::silence_table::SilenceTable;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
 use crate::domain::memory_parts::LocalBytes;
+use crate::domain::packed::PackedMap;
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
@@ -123,7 +124,7 @@ impl NameScope {
 /// The indices derived from the tables.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indices {
-    pub(super) certificates: OrdMap<CertificateDigest, Owner>,
+    pub(super) certificates: PackedMap<CertificateDigest, Owner>,
     /// The memory of the compressed texts of all certificates.
     pub(super) certificate_text_bytes: LocalBytes,
     pub(super) certificate_order: CertificateOrder,

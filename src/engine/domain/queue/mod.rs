@@ -1,8 +1,8 @@
 //! Queues: the messages that wait for a persistent session, a shared subscription or an output.
 //!
 //! This file has the IDs and limits of queues. [`copies`] decides which queues get a [`message`]. A [`partition`] is
-//! the state machine that holds the [`state`] of queues and applies each [`command`]; [`invariants`] checks the result.
-//! The [`removal`] of each message is counted in the queue's [`ledger`].
+//! the state machine that holds the [`state`] of queues in a [`table`] and applies each [`command`]; [`invariants`]
+//! checks the result. The [`removal`] of each message is counted in the queue's [`ledger`].
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
 //! a shared subscription assigns messages to each [`shared_subscription_feed`] that requests them. In the queue of an
 //! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
@@ -24,6 +24,7 @@ mod removal;
 pub mod shared_subscription_feed;
 pub mod spool_work;
 pub mod state;
+mod table;
 
 use std::fmt;
 

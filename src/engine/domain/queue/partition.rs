@@ -3,6 +3,7 @@
 //! The state machine never reads the disk. New messages stay in memory until the next checkpoint, so a message that is
 //! acknowledged quickly is never saved. For saved messages, the state machine knows only the positions.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::invariants::Watermarks;
 use super::ledger::DropReason;
 use super::once::PublishTag;
 use super::state::{Queue, QueueState, SavedMessages};
+use super::table::QueueTable;
 use super::{QueueId, QueuePosition, QueuedMessage, SESSION_IDENTIFIERS};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -61,7 +63,7 @@ pub struct UnsavedChanges {
 pub struct Partition {
     /// Equal on all replicas.
     pub state: PartitionState,
-    queues: BTreeMap<QueueId, Box<Queue>>,
+    queues: QueueTable,
     /// The queues that have a connection.
     attached: BTreeSet<QueueId>,
     /// See [`Self::retained_bytes`].
@@ -73,35 +75,40 @@ pub struct Partition {
 
 impl Partition {
     /// Restores a saved partition. The flag of each queue is [`SavedMessages::has_shared`].
-    pub fn restored(
+    ///
+    /// # Errors
+    /// The first error of `queues`.
+    pub fn restored<E>(
         state: PartitionState,
-        queues: impl Iterator<Item = (QueueId, QueueState, bool)>,
-    ) -> Self {
-        let queues = queues.map(|(id, state, has_shared)| {
+        queues: impl Iterator<Item = Result<(QueueId, QueueState, bool), E>>,
+    ) -> Result<Self, E> {
+        let mut partition = Self { state, ..Self::default() };
+        for found in queues {
+            let (id, state, has_shared) = found?;
             let saved = SavedMessages { from: state.head.number, to: state.end.number, has_shared };
-            (id, Box::new(Queue { state, saved, ..Queue::default() }))
-        });
-        let queues: BTreeMap<_, _> = queues.collect();
-        let attached =
-            queues.iter().filter(|(_, queue)| queue.state.node.is_some()).map(|(id, _)| *id).collect();
-        let retained_bytes = queues.values().map(|queue| retained_bytes(queue)).sum();
-        Self { state, queues, attached, retained_bytes, ..Self::default() }
+            let queue = Queue { state, saved, ..Queue::default() };
+            partition.attached.extend(queue.state.node.map(|_| id));
+            partition.retained_bytes += retained_bytes(&queue);
+            partition.queues.insert(id, queue);
+        }
+        Ok(partition)
     }
 
-    /// A queue, unless it has never had a message or a connection.
-    pub fn queue(&self, id: QueueId) -> Option<&Queue> {
+    /// A queue, unless it has never had a message or a connection. An idle queue is returned as a copy.
+    #[inline]
+    pub fn queue(&self, id: QueueId) -> Option<Cow<'_, Queue>> {
         visits::note();
-        self.queues.get(&id).map(|queue| &**queue)
+        self.queues.get(id)
     }
 
     /// All queues in order.
-    pub fn queues(&self) -> impl Iterator<Item = (QueueId, &Queue)> {
+    pub fn queues(&self) -> impl Iterator<Item = (QueueId, Cow<'_, Queue>)> {
         self.queues_from(QueueId(0))
     }
 
     /// The queues from `first` on, in order.
-    pub fn queues_from(&self, first: QueueId) -> impl Iterator<Item = (QueueId, &Queue)> {
-        self.queues.range(first..).map(|(id, queue)| (*id, &**queue)).inspect(|_| visits::note())
+    pub fn queues_from(&self, first: QueueId) -> impl Iterator<Item = (QueueId, Cow<'_, Queue>)> {
+        self.queues.range(first).inspect(|_| visits::note())
     }
 
     /// The bytes from the head to the end of all queues. They include messages that were acknowledged out of order.
@@ -205,8 +212,7 @@ impl Partition {
             offset: 0,
         };
         let new = || QueueState { head: first, end: first, created, ..QueueState::default() };
-        let queue =
-            self.queues.entry(id).or_insert_with(|| Box::new(Queue { state: new(), ..Queue::default() }));
+        let queue = self.queues.get_or_insert_with(id, || Queue { state: new(), ..Queue::default() });
         if !std::mem::replace(&mut queue.is_changed, true) {
             self.changed.push(id);
         }
@@ -240,7 +246,7 @@ impl Partition {
     ) {
         let creates_queue = matches!(change, QueueChange::Attach { .. } | QueueChange::Backfill(_));
         if change == QueueChange::Drop {
-            if let Some(mut queue) = self.queues.remove(&id) {
+            if let Some(mut queue) = self.queues.remove(id) {
                 self.state.first_number = self.state.first_number.max(queue.state.end.number);
                 self.dropped.push((id, queue.saved));
                 self.attached.remove(&id);
@@ -249,7 +255,7 @@ impl Partition {
                 let all = Discard::before(end, DropReason::SessionEnded, Timestamp::default());
                 effect(id, QueueEffect::Dropped(queue.drop_messages(&all), all.reason));
             }
-        } else if creates_queue || self.queues.contains_key(&id) {
+        } else if creates_queue || self.queues.contains(id) {
             let dropped = |messages, reason| effect(id, QueueEffect::Dropped(messages, reason));
             self.modify(id, stamp, |queue| {
                 let before = cfg!(debug_assertions).then(|| Watermarks::of(&queue.state));
@@ -266,8 +272,12 @@ impl Partition {
     fn fence(&mut self, node: u32, stamp: Stamp, effect: &mut impl FnMut(QueueId, QueueEffect)) {
         self.state.fences.entry(node).and_modify(|known| *known = stamp.max(*known)).or_insert(stamp);
         let is_lost = |queue: &Queue| queue.state.node == Some(node) && queue.state.connection < stamp;
-        let lost: Vec<QueueId> =
-            self.attached.iter().copied().filter(|id| self.queue(*id).is_some_and(is_lost)).collect();
+        let lost: Vec<QueueId> = self
+            .attached
+            .iter()
+            .copied()
+            .filter(|id| self.queue(*id).as_deref().is_some_and(is_lost))
+            .collect();
         for id in lost {
             self.modify(id, stamp, |queue| queue.state.lose_connection());
             effect(id, QueueEffect::Changed);
@@ -281,7 +291,7 @@ impl Partition {
         self.dropped.sort_by_key(|(id, _)| *id);
         let mut changed = Vec::with_capacity(self.changed.len());
         for id in std::mem::take(&mut self.changed) {
-            let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.is_changed) else { continue };
+            let Some(queue) = self.queues.unpacked_mut(id).filter(|queue| queue.is_changed) else { continue };
             let state = queue.state.clone();
             let unsaved = std::mem::take(&mut queue.unsaved);
             changed.push((id, Queue { state, unsaved, saved: queue.saved, is_changed: true }));
@@ -294,12 +304,14 @@ impl Partition {
         UnsavedChanges { dropped: std::mem::take(&mut self.dropped), changed }
     }
 
-    /// Records whether a checkpoint has saved shared messages for a queue. Returns whether the queue now has any.
-    pub fn note_shared(&mut self, id: QueueId, has_shared: bool) -> bool {
-        self.queues.get_mut(&id).is_some_and(|queue| {
-            queue.saved.has_shared |= has_shared;
-            queue.saved.has_shared
-        })
+    /// Ends the checkpoint of a queue from [`Self::take_changes`], and records whether shared messages were saved for
+    /// the queue. Returns whether the queue now has any.
+    pub fn finish_saving(&mut self, id: QueueId, has_shared: bool) -> bool {
+        let Some(queue) = self.queues.unpacked_mut(id) else { return false };
+        queue.saved.has_shared |= has_shared;
+        let has_shared = queue.saved.has_shared;
+        self.queues.pack(id);
+        has_shared
     }
 }
 

@@ -42,9 +42,8 @@ impl Assigners {
         // An epoch is the index of the entry that began it, which this node may not have applied yet.
         let has_ended =
             |node, epoch| catalog.applied_index() >= epoch && catalog.epoch_of_node(node) != Some(epoch);
-        let unused = Queue::default();
         self.by_queue.retain(|id, assigner| {
-            assigner.prune(&saved.machine.queue(*id).unwrap_or(&unused).state, has_ended)
+            assigner.prune(&saved.machine.queue(*id).unwrap_or_default().state, has_ended)
         });
         self.ready.extend(self.by_queue.keys());
         self.with_declined =
@@ -56,10 +55,9 @@ impl Assigners {
         if self.ready.is_empty() {
             return Ok(false);
         }
-        let unused = Queue::default();
         for id in std::mem::take(&mut self.ready) {
             let Some(assigner) = self.by_queue.get_mut(&id) else { continue };
-            let queue = turn.saved.machine.queue(id).unwrap_or(&unused);
+            let queue = &*turn.saved.machine.queue(id).unwrap_or_default();
             if self.with_declined.remove(&id) {
                 drop_undeliverable(id, queue, assigner, turn);
             }

@@ -94,7 +94,7 @@ impl Feeds {
         for (Fetch { queue: id, connection, .. }, is_attaching) in std::mem::take(&mut self.cancelled) {
             let is_attached =
                 |queue: &Queue| queue.state.connection == connection && queue.state.node.is_some();
-            if is_attaching || turn.saved.machine.queue(id).is_some_and(is_attached) {
+            if is_attaching || turn.saved.machine.queue(id).as_deref().is_some_and(is_attached) {
                 turn.propose(
                     connection,
                     vec![QueueCommand::Change(id, QueueChange::Detach { connection, sent: 0 })],
@@ -107,7 +107,7 @@ impl Feeds {
         for _ in 0..self.ready.len() {
             let Some(id) = self.ready.pop_front_if(|_| turn.step()) else { break };
             let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
-            if found.is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, queue)) {
+            if found.is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, &queue)) {
                 self.on_disk.push_back(id);
             } else if !self.serve_one(id, turn)? {
                 self.ready.push_back(id);
@@ -164,6 +164,7 @@ impl Feeds {
         waiting.is_ready = false;
         let connection = waiting.fetch.connection;
         let queue = turn.saved.machine.queue(id);
+        let queue = queue.as_deref();
         let is_finished = match queue.filter(|queue| queue.state.connection >= connection) {
             Some(queue) if queue.state.connection > connection || queue.state.node.is_none() => true,
             Some(queue) => answer(waiting, queue, turn)?,

@@ -73,7 +73,7 @@ impl Inspections {
                 QueueRequest::Troubled(count) => answer.reports = troubled(count, turn, statistics),
                 QueueRequest::Peek(id, count) => answer = peek(id, count.into(), turn)?,
                 QueueRequest::Purge(id)
-                    if let Some(queue @ Queue { state, .. }) = machine.queue(id)
+                    if let Some(queue @ Queue { state, .. }) = machine.queue(id).as_deref()
                         && state.messages() > 0 =>
                 {
                     let change = purge(id, queue, turn)?;
@@ -142,7 +142,7 @@ fn purge(id: QueueId, queue: &Queue, turn: &mut LeaderTurn<'_>) -> io::Result<Qu
 fn remove(id: QueueId, number: u64, turn: &mut LeaderTurn<'_>) -> io::Result<Option<Range<QueuePosition>>> {
     let Some(queue) = turn.saved.machine.queue(id) else { return Ok(None) };
     let mut discard = Discard::new(DropReason::Removed, turn.now);
-    turn.visit_waiting(id, queue, queue.state.head, |place, message| {
+    turn.visit_waiting(id, &queue, queue.state.head, |place, message| {
         if place.start.number == number && queue.state.has(place.start) {
             discard.add(place.clone(), message.qos);
         }
@@ -159,7 +159,7 @@ fn peek(id: QueueId, count: u64, turn: &mut LeaderTurn<'_>) -> io::Result<QueueA
     let mut answer = QueueAnswer::default();
     let Some(queue) = turn.saved.machine.queue(id).filter(|_| count > 0) else { return Ok(answer) };
     let mut bytes = 0;
-    turn.visit_waiting(id, queue, queue.state.head, |place, message| {
+    turn.visit_waiting(id, &queue, queue.state.head, |place, message| {
         bytes += message.bytes();
         answer.numbers.push(place.start.number);
         answer.page.messages.push(message);
@@ -190,6 +190,7 @@ fn troubled(count: u32, turn: &LeaderTurn<'_>, statistics: &mut BacklogStatistic
 /// The status of a queue from memory, where the time of the oldest message is only a lower bound.
 fn report(id: QueueId, turn: &LeaderTurn<'_>, statistics: &BacklogStatistics) -> QueueReport {
     let queue = turn.saved.machine.queue(id);
+    let queue = queue.as_deref();
     let unused = QueueState::default();
     let state = queue.map_or(&unused, |queue| &queue.state);
     let opening = || turn.has_ledgers().then(|| QueueTotals::opening(state.messages(), state.dropped));

@@ -89,7 +89,7 @@ impl Maintenance {
                 catalog.joint_queue_limits(id).map(|all| turn.group_limits.get(&id).copied().unwrap_or(all))
             });
             match limits {
-                Some(limits) => self.check(CheckedQueue { id, queue, limits, session }, turn)?,
+                Some(limits) => self.check(CheckedQueue { id, queue: &queue, limits, session }, turn)?,
                 None if catalog.stamp() >= queue.state.created => {
                     turn.propose(catalog.stamp(), vec![QueueCommand::Change(id, QueueChange::Drop)]);
                 }

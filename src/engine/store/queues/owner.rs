@@ -33,7 +33,6 @@ use crate::domain::catalog::Catalog;
 use crate::domain::placement::Placement;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::partition::QueueEffect;
-use crate::domain::queue::state::Queue;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, invariants};
 use crate::domain::running_time::ExpiryPause;
 use crate::domain::stamp::Stamp;
@@ -255,7 +254,8 @@ impl QueueOwner {
             let mut sizes = Vec::new();
             let mut acknowledged_bytes = 0;
             for replica in self.replicas.values() {
-                let Some(queue @ Queue { state, .. }) = replica.saved.machine.queue(id) else { continue };
+                let Some(queue) = replica.saved.machine.queue(id) else { continue };
+                let state = &queue.state;
                 sizes.push(replica.saved.counted_size(state));
                 acknowledged_bytes += state.acknowledged_size().1;
                 if replica.leader.is_some() {
@@ -365,7 +365,7 @@ impl PartitionOwner for QueueOwner {
             }
         });
         for id in changed {
-            let checked = saved.machine.queue(id).map_or(Ok(()), invariants::check);
+            let checked = saved.machine.queue(id).as_deref().map_or(Ok(()), invariants::check);
             debug_assert_eq!(checked, Ok(()), "queue {id} of partition {partition}");
         }
         Ok(())

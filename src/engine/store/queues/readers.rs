@@ -12,7 +12,6 @@ use super::turn::LeaderTurn;
 use crate::domain::catalog::Catalog;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
-use crate::domain::queue::state::Queue;
 use crate::store::wire::queue_request::{QueueAnswer, QueueRead};
 
 /// The maximum number of waiting requests per queue. Beyond this limit, the oldest request gets an empty page, and its
@@ -49,9 +48,8 @@ impl Readers {
 
     /// Answers the reads that are ready. Returns whether any must wait for the next turn.
     pub(super) fn serve(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
-        let unused = Queue::default();
         for id in std::mem::take(&mut self.ready) {
-            let queue = turn.saved.machine.queue(id).unwrap_or(&unused);
+            let queue = &*turn.saved.machine.queue(id).unwrap_or_default();
             let state = &queue.state;
             let mut left = Vec::new();
             let waiting = self.waiting.remove(&id).unwrap_or_default();

@@ -74,13 +74,13 @@ impl SavedPartition {
         let header =
             records.get(&[PARTITION_KEY])?.map(wire::decode_partition).transpose().map_err(damaged)?;
         let (state, next_shared) = header.unwrap_or_default();
-        let queues = records.scan(&[QUEUE_KEY], &[QUEUE_KEY + 1]).map(|found| {
+        let queues = records.scan(&[QUEUE_KEY], &[QUEUE_KEY + 1]).map(|found| -> io::Result<_> {
             let (key, value) = found?;
             let (state, has_shared) = wire::decode_queue(value).map_err(damaged)?;
             Ok((QueueId(last_number(&key)?), state, has_shared))
         });
-        let queues: Vec<_> = queues.collect::<io::Result<_>>()?;
-        Ok(Self { machine: Partition::restored(state, queues.into_iter()), records, next_shared })
+        let machine = Partition::restored(state, queues)?;
+        Ok(Self { machine, records, next_shared })
     }
 
     /// The messages and bytes that count toward a queue's limits. Format 3 cannot free the disk space of messages that
@@ -163,7 +163,7 @@ impl SavedPartition {
             self.remove_pages(*id, queue.saved, queue.state.head.number, &mut changes, &mut released)?;
             let has_shared =
                 write_pages(queue, |kind, number| self.page_key(kind, *id, number), &shared, &mut changes);
-            let has_shared = self.machine.note_shared(*id, has_shared);
+            let has_shared = self.machine.finish_saving(*id, has_shared);
             changes
                 .writes
                 .push((key(QUEUE_KEY, &[id.0]), Some(wire::encode_queue(&queue.state, has_shared))));

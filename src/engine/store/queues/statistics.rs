@@ -97,8 +97,9 @@ impl BacklogStatistics {
     ) -> BTreeMap<QueueId, Timestamp> {
         let unscanned = { self.scan }.advance(machine, usize::MAX);
         let candidates = self.dropping.iter().chain(&self.round).chain(&self.changed).chain(&unscanned);
-        let drops: BTreeMap<_, _> =
-            candidates.filter_map(|id| Some((*id, recent_drop(machine.queue(*id)?, now)?))).collect();
+        let drops: BTreeMap<_, _> = candidates
+            .filter_map(|id| Some((*id, recent_drop(machine.queue(*id)?.as_ref(), now)?)))
+            .collect();
         self.dropping.retain(|id| drops.contains_key(id));
         drops
     }
@@ -122,7 +123,7 @@ impl BacklogStatistics {
         let mut ids = self.scan.advance(machine, max);
         ids.extend(std::iter::from_fn(|| self.round.pop_first()).take(max - ids.len()));
         for &id in &ids {
-            self.recount(QueueAddress { partition, queue: id }, machine.queue(id), catalog, now);
+            self.recount(QueueAddress { partition, queue: id }, machine.queue(id).as_deref(), catalog, now);
         }
         ids.len()
     }

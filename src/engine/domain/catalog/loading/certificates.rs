@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::runs::{ImportError, Run, insert_all};
+use super::runs::{ImportError, Run};
 use crate::domain::catalog::entity::Owner;
 use crate::domain::catalog::queries::certificate_order::CertificatePosition;
 use crate::domain::catalog::record::Record;
@@ -52,16 +52,17 @@ impl Catalog {
         // The copies of digests and owners lie next to each other in memory.
         let mut sorted: Run<_> =
             run.iter().map(|(position, (owner, it))| (*position, (it.digest, owner.clone(), it))).collect();
-        sorted
-            .sort_unstable_by_key(|(_, (digest, ..))| digest.first_chunk().copied().map(u64::from_be_bytes));
-        insert_all(
-            &sorted,
-            |(one, ..), (other, ..)| one == other,
-            |(digest, owner, certificate)| match self.index.certificates.insert(*digest, owner.clone()) {
-                None => Ok(()),
-                Some(_) => Err(Rejection::CertificateTaken { fingerprint: certificate.fingerprint.clone() }),
-            },
-        )
+        sorted.sort_unstable_by_key(|(position, (digest, ..))| {
+            (digest.first_chunk().copied().map(u64::from_be_bytes), *position)
+        });
+        // Of two equal certificates, the later is the wrong one.
+        for (position, (digest, owner, certificate)) in &sorted {
+            if !self.index.certificates.insert(digest, owner) {
+                let fingerprint = certificate.fingerprint.clone();
+                return Err(ImportError::at(*position)(Rejection::CertificateTaken { fingerprint }));
+            }
+        }
+        Ok(())
     }
 
     /// Looks a device up only once. The few certificates of registries and brokers take the usual path.

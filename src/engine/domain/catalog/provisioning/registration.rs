@@ -217,7 +217,7 @@ impl Catalog {
         // another name renews under that name only, because a device has at most one name record.
         let registered = applicant.registered.as_ref().filter(|it| {
             authority.renews_registered()
-                && self.index.certificates.get(&it.digest) == Some(&owner)
+                && self.index.certificates.get(&it.digest).as_ref() == Some(&owner)
                 && self.provisioned(device).is_none()
         });
         let registered = registered.ok_or(ProvisioningError::NameTaken)?;

@@ -91,8 +91,8 @@ impl Catalog {
         let first = start.map_or(first, |start| start.max(first));
         self.index.certificates.range(first.digest..=last.digest).filter_map(move |(digest, owner)| {
             visits::note();
-            let position = CertificatePosition { expiry_s: last.expiry_s, digest: *digest };
-            let held = &self.credentials_of(owner)?.certificates;
+            let position = CertificatePosition { expiry_s: last.expiry_s, digest };
+            let held = &self.credentials_of(&owner)?.certificates;
             let certificate = held.iter().find(|it| CertificatePosition::of(it) == position)?;
             Some((self.principal(owner.id())?, &**certificate))
         })

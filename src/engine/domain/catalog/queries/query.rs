@@ -240,7 +240,7 @@ impl Catalog {
     pub fn by_certificate(&self, digest: &CertificateDigest) -> Option<CertificateMatch> {
         let owner = self.index.certificates.get(digest)?;
         let principal = self.principal(owner.id())?;
-        let certificates = &self.credentials_of(owner)?.certificates;
+        let certificates = &self.credentials_of(&owner)?.certificates;
         let certificate = certificates.iter().find(|certificate| certificate.digest == *digest)?;
         Some(CertificateMatch { principal, fingerprint: certificate.fingerprint.clone() })
     }

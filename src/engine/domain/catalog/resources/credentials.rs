@@ -86,7 +86,7 @@ impl Catalog {
         digest: &CertificateDigest,
         at: Timestamp,
     ) {
-        let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
+        let Some(owner) = self.index.certificates.get(digest) else { return };
         let note_use = |held: &mut Credentials| {
             if let Some(certificate) = held.certificates.iter_mut().find(|it| it.digest == *digest) {
                 let used = Arc::make_mut(certificate);
@@ -180,7 +180,7 @@ impl Catalog {
     }
 
     fn replace_certificate_text(&mut self, digest: &CertificateDigest, created_at: Timestamp, text: &str) {
-        let Some(owner) = self.index.certificates.get(digest).cloned() else { return };
+        let Some(owner) = self.index.certificates.get(digest) else { return };
         let replaced = self.change_certificates(&owner, |held| {
             let stored = held
                 .certificates
@@ -248,7 +248,7 @@ impl Catalog {
     }
 
     fn index_certificate(&mut self, owner: &Owner, certificate: &Certificate) {
-        self.index.certificates.insert(certificate.digest, owner.clone());
+        self.index.certificates.insert(&certificate.digest, owner);
         self.index.certificate_text_bytes.0 += certificate.certificate_data.memory_bytes();
         if let Some(principal) = self.principal(owner.id()) {
             self.index.certificate_order.insert(principal.space(), certificate);

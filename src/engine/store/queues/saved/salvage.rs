@@ -328,7 +328,7 @@ mod tests {
             numbers.push(message.payload[0]);
             true
         };
-        saved.read(id, queue, queue.state.head.number, visit).unwrap();
+        saved.read(id, &queue, queue.state.head.number, visit).unwrap();
         assert_eq!(queue.state.bytes() as usize, numbers.len() * message(0).bytes());
         numbers
     }

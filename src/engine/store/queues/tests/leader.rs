@@ -74,7 +74,7 @@ fn check_after(mut commands: Vec<QueueCommand>, check: impl FnOnce(CheckedQueue<
     commands.insert(0, QueueCommand::Append(vec![ID], Arc::new(message)));
     let mut saved = SavedPartition::open(MachineRecords::new(MemoryDisk::default().open().1, 1)).unwrap();
     saved.machine.apply(None, QueueBatch { stamp: Stamp::default(), commands }, |_, _| {});
-    let queue = saved.machine.queue(ID).unwrap();
+    let queue = &*saved.machine.queue(ID).unwrap();
     let mut turn = LeaderTurn {
         partition: 0,
         saved: &saved,

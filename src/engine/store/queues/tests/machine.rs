@@ -82,7 +82,7 @@ impl Bench {
                 found.push(message);
                 true
             };
-            self.saved.read(id, queue, queue.state.head.number + skipped as u64, keep).unwrap();
+            self.saved.read(id, &queue, queue.state.head.number + skipped as u64, keep).unwrap();
         }
         found
     }
@@ -258,7 +258,8 @@ fn serials_of_an_older_connection_are_ignored() {
     bench.change(1, QueueChange::Release { connection: stamp(6), identifiers: vec![2] });
     bench.save();
     let bench = Bench::open(bench.tree);
-    let serials = &bench.saved.machine.queue(QueueId(1)).unwrap().state.exchanges.as_ref().unwrap().serials;
+    let queue = bench.saved.machine.queue(QueueId(1)).unwrap();
+    let serials = &queue.state.exchanges.as_ref().unwrap().serials;
     assert_eq!((&serials.unreleased, serials.next), (&BTreeMap::from([(1, 10)]), 12));
 }
 
