@@ -83,14 +83,15 @@ impl ViewMetadata {
             let Ok(topic) = resolve::canonical(&self.reader, &message.topic, catalog) else { return };
             let space = self.reader.space();
             let mut publisher = author::sole_publisher(catalog, &space, &topic);
+            let stored = catalog.stored_message(&space, topic.as_str());
             // Permanent topics store every message, and their messages may come without RETAIN.
-            if let Some(stored) = catalog.stored_message(&space, topic.as_str())
+            if let Some(stored) = &stored
                 && (message.retain || topic.is_permanent())
                 && stored.payload == message.payload
             {
                 message.at = Some(convert::timestamp(stored.at));
                 message.retain |= stored.at < self.begun;
-                // A buffered message then shares its memory with the catalog.
+                // A large buffered message then shares its memory with the catalog.
                 message.payload = stored.payload.clone();
                 publisher = author::of_stored(catalog, &space, &topic, stored.publishing_device());
             }

@@ -31,7 +31,7 @@ impl StoredTwin {
     /// Reads the twin from the catalog, ignoring messages that have expired by `now`.
     pub fn read(catalog: &Catalog, device: &Device, part: &str, now: Timestamp) -> Self {
         let space = SpaceId::Registry(device.registry_id.clone());
-        let stored = |kind| catalog.stored_at(&space, &topic(&device.id, kind, part), now).cloned();
+        let stored = |kind| catalog.stored_at(&space, &topic(&device.id, kind, part), now);
         Self { config: stored(Kind::Config), state: stored(Kind::State) }
     }
 

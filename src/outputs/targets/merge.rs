@@ -145,6 +145,7 @@ impl<'a> StateMerger<'a> {
         let (child, patches) = self.next_patches(catalog, &mut backlog)?;
         let space = SpaceId::Registry(self.publisher.registry.clone());
         let stored = catalog.stored_at(&space, &self.publisher.topic_of(&child), clock::now());
+        let stored = stored.as_deref();
         self.round_bytes += stored.map_or(0, |stored| stored.payload.len());
         let mut state =
             stored.and_then(|stored| TwinDocument::parse(&stored.payload).ok()).unwrap_or_default();

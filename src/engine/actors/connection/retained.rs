@@ -3,6 +3,8 @@
 //! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
 //! skipped. Closing the session instead would make a client with many topics start over forever.
 
+use std::sync::Arc;
+
 use rookery_thresholds::Threshold;
 
 use super::ConnectionActor;
@@ -68,14 +70,14 @@ impl CatchUp {
     fn skip_held(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
         for (held, stored) in held_and_stored(shard, target, catalog, space) {
             if stored.index >= self.held_from_index && held.ends_with(&stored.payload) {
-                self.reader.skip(stored);
+                self.reader.skip(&stored);
             }
         }
     }
 
     /// Lets the messages that are held now go first, and skips the retained messages of their topics.
     fn give_way(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
-        held_and_stored(shard, target, catalog, space).for_each(|(_, stored)| self.reader.skip(stored));
+        held_and_stored(shard, target, catalog, space).for_each(|(_, stored)| self.reader.skip(&stored));
         shard.release(target);
         shard.hold(target);
     }
@@ -87,8 +89,8 @@ fn held_and_stored<'a>(
     target: LocalSlot,
     catalog: &'a Catalog,
     space: &'a SpaceId,
-) -> impl Iterator<Item = (&'a HeldMessage, &'a StoredMessage)> {
-    shard.held(target).filter_map(|held| Some((held, &**catalog.stored_message(space, held.topic()?)?)))
+) -> impl Iterator<Item = (&'a HeldMessage, Arc<StoredMessage>)> {
+    shard.held(target).filter_map(|held| Some((held, catalog.stored_message(space, held.topic()?)?)))
 }
 
 impl ConnectionActor {
@@ -210,7 +212,7 @@ impl LiveSession {
 }
 
 impl ShardState {
-    fn deliver_retained(&mut self, target: LocalSlot, due: &DueMessage<'_>) {
+    fn deliver_retained(&mut self, target: LocalSlot, due: &DueMessage) {
         let DueMessage { message: stored, properties, qos, identifiers } = due;
         let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return };
         let options = PacketOptions::new(version, identifiers.iter().copied());

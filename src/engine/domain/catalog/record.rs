@@ -213,10 +213,8 @@ impl Catalog {
         let rules = self.rules.iter();
         let rules = rules
             .map(|(registry, rules)| Record::Rules { registry: registry.clone(), rules: Arc::clone(rules) });
-        let messages = self
-            .messages
-            .iter()
-            .map(|(space, message)| Record::Message { space: space.clone(), message: Arc::clone(message) });
+        let messages =
+            self.messages.iter().map(|(space, message)| Record::Message { space: space.clone(), message });
         let monitoring = self.devices.activities().map(|(device, activity)| Record::Monitoring {
             device: device.clone(),
             monitoring: activity.record(),
@@ -328,11 +326,11 @@ impl Catalog {
     }
 
     /// Makes a record share its payload with this catalog, if this catalog has the same payload. A node that installs
-    /// a snapshot would otherwise hold every stored message and command twice.
+    /// a snapshot would otherwise hold every large stored message and every command twice.
     pub fn share_payload(&self, mut record: Record) -> Record {
         let (payload, known) = match &mut record {
             Record::Message { space, message } => {
-                let known = self.stored_message(space, &message.topic).map(|it| &it.payload);
+                let known = self.shared_payload(space, &message.topic);
                 (&mut Arc::make_mut(message).payload, known)
             }
             Record::Command { device, command } => {

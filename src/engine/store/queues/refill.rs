@@ -152,12 +152,12 @@ fn backfill_page(
 }
 
 /// The value that is stored on the topic of a message.
-pub(super) fn stored_value<'a>(
-    catalog: &'a Catalog,
+pub(super) fn stored_value(
+    catalog: &Catalog,
     space: &SpaceId,
     message: &QueuedMessage,
-) -> Option<&'a StoredMessage> {
-    catalog.stored_message(space, std::str::from_utf8(&message.topic).ok()?).map(|stored| &**stored)
+) -> Option<Arc<StoredMessage>> {
+    catalog.stored_message(space, std::str::from_utf8(&message.topic).ok()?)
 }
 
 /// The changes that record the current stored values among `dropped`. Outdated values need no record, because their

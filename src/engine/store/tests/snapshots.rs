@@ -65,15 +65,16 @@ fn installing_a_snapshot_reuses_the_memory_of_unchanged_payloads() {
         replica.read(Catalog::clone)
     };
     let mut state = sample::state();
+    let large = sample::permanent("$registries/r1/config/x", &[7; 600]);
+    state.apply(state.applied_index() + 1, Command::SetPermanent(large), &mut Vec::new()).unwrap();
     let before = install(&state);
     let changed = sample::permanent("$devices/d1/state", b"no");
     let space = changed.space.clone();
     state.apply(state.applied_index() + 1, Command::SetPermanent(changed), &mut Vec::new()).unwrap();
     let after = install(&state);
     assert_eq!(after, state);
-    let address = |catalog: &Catalog| {
-        catalog.stored_message(&space, "$registries/r1/config/x").unwrap().payload.as_ptr()
-    };
+    let address =
+        |catalog: &Catalog| catalog.shared_payload(&space, "$registries/r1/config/x").unwrap().as_ptr();
     assert_eq!(address(&after), address(&before));
 }
 

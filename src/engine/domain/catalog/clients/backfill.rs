@@ -55,7 +55,7 @@ struct Cursor {
 }
 
 /// The next message that each cursor may select, by topic.
-type Upcoming<'a> = BTreeMap<&'a str, (&'a StoredMessage, Vec<Cursor>)>;
+type Upcoming = BTreeMap<Arc<str>, (Arc<StoredMessage>, Vec<Cursor>)>;
 
 impl Catalog {
     /// The next messages, up to about `count` and `bytes_max`, and the topic after which any following page begins.
@@ -80,7 +80,7 @@ impl Catalog {
             let mut names: BTreeMap<Arc<str>, Vec<SubscriptionOptions>> = BTreeMap::new();
             let mut rank = usize::MAX;
             for cursor in cursors {
-                if let Some(name) = self.name_for(&cursor.source, &space, stored) {
+                if let Some(name) = self.name_for(&cursor.source, &space, &stored) {
                     names.entry(name).or_default().push(cursor.asked);
                     rank = rank.min(cursor.rank);
                 }
@@ -138,13 +138,7 @@ impl Catalog {
         cursors
     }
 
-    fn advance_cursor<'a>(
-        &'a self,
-        cursor: Cursor,
-        space: &SpaceId,
-        after: &str,
-        upcoming: &mut Upcoming<'a>,
-    ) {
+    fn advance_cursor(&self, cursor: Cursor, space: &SpaceId, after: &str, upcoming: &mut Upcoming) {
         let next = match (&cursor.source, space) {
             (CursorSource::Permanent(stored), _) => self.stored_after(space, stored.filter(), after),
             (CursorSource::Custom(filter), _) => self.stored_after(space, filter, after),
@@ -154,7 +148,7 @@ impl Catalog {
             (CursorSource::Rule(_), SpaceId::Broker(_)) => None,
         };
         if let Some(next) = next {
-            upcoming.entry(&next.topic).or_insert((next, Vec::new())).1.push(cursor);
+            upcoming.entry(Arc::clone(&next.topic)).or_insert((next, Vec::new())).1.push(cursor);
         }
     }
 

@@ -40,7 +40,7 @@ impl Catalog {
         registry: &RegistryId,
         entry: &RuleEntry,
         after: &str,
-    ) -> Option<&Arc<StoredMessage>> {
+    ) -> Option<Arc<StoredMessage>> {
         let space = SpaceId::Registry(registry.clone());
         if let (Some(condition), Some((DEVICES, "+", rest))) =
             (&entry.condition, split_at_device(&entry.pattern))
@@ -66,7 +66,7 @@ impl Catalog {
         filter: &str,
         options: TopicOptions,
         max: usize,
-    ) -> Vec<&Arc<StoredMessage>> {
+    ) -> Vec<Arc<StoredMessage>> {
         let SpaceId::Registry(registry) = &session.principal.space() else { return Vec::new() };
         let mut found = Vec::new();
         for entry in self.entries_of(session, filter, options).iter().filter(|entry| entry.reads_permanent())
@@ -74,8 +74,8 @@ impl Catalog {
             let next = |after: &str| self.candidate_after(registry, entry, after);
             let candidates = std::iter::successors(next(""), |last| next(&last.topic));
             found.extend(candidates.filter(|it| entry.admits(&it.topic, registry, self)).take(max));
-            found.sort_by_key(|&message| &message.topic);
-            found.dedup_by_key(|&mut message| &message.topic);
+            found.sort_by(|one, other| one.topic.cmp(&other.topic));
+            found.dedup_by(|one, other| one.topic == other.topic);
             found.truncate(max);
         }
         found

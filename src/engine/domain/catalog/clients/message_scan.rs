@@ -1,12 +1,13 @@
 //! Finds the stored messages that a topic filter matches.
 //!
 //! This is a skip scan: when a topic differs from the filter at some level, the scan continues at the next possible
-//! match. Non-matching subtrees are skipped regardless of their size.
+//! match. Non-matching subtrees are skipped regardless of their size. The scan compares only topics, and unpacks
+//! only matches.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::message_table::SpaceMessages;
+use super::space_messages::{MessageRow, SpaceMessages};
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::visits;
 
@@ -14,10 +15,10 @@ use crate::domain::visits;
 const STEPS_MAX: usize = 8;
 
 /// The messages whose topics a filter matches, in string order.
-pub(in crate::domain::catalog) fn matches<'a>(
-    topics: &'a SpaceMessages,
+pub(in crate::domain::catalog) fn matches(
+    topics: &SpaceMessages,
     filter: &str,
-) -> impl Iterator<Item = &'a Arc<StoredMessage>> {
+) -> impl Iterator<Item = Arc<StoredMessage>> {
     matches_from(topics, filter, Bound::Unbounded)
 }
 
@@ -26,8 +27,8 @@ pub(super) fn matches_from<'a, 'f>(
     topics: &'a SpaceMessages,
     filter: &'f str,
     start: Bound<&str>,
-) -> impl Iterator<Item = &'a Arc<StoredMessage>> + use<'a, 'f> {
-    examine(topics, filter, start).filter_map(|(message, is_match)| is_match.then_some(message))
+) -> impl Iterator<Item = Arc<StoredMessage>> + use<'a, 'f> {
+    examine(topics, filter, start).filter(|(_, is_match)| *is_match).map(|(row, _)| row.message())
 }
 
 /// Each message that the scan compares with the filter, and whether it matches.
@@ -35,10 +36,10 @@ pub(super) fn examine<'a, 'f>(
     topics: &'a SpaceMessages,
     filter: &'f str,
     start: Bound<&str>,
-) -> impl Iterator<Item = (&'a Arc<StoredMessage>, bool)> + use<'a, 'f> {
+) -> impl Iterator<Item = (MessageRow<'a>, bool)> + use<'a, 'f> {
     let search = move |start: Bound<&str>| {
         visits::note();
-        topics.range::<_, str>((start, Bound::Unbounded))
+        topics.rows_from(start)
     };
     // Every match begins with the text before the first wildcard. `a/#` also matches `a`.
     let prefix = filter.find(['+', '#']).map_or(filter, |at| filter[..at].trim_end_matches('/'));
@@ -47,20 +48,22 @@ pub(super) fn examine<'a, 'f>(
         _ => Bound::Included(prefix),
     });
     let (levels, mut next_possible) = (Vec::from_iter(filter.split('/')), String::new());
+    let mut buffer = Vec::new();
     std::iter::from_fn(move || {
-        let mut entry = later.next()?;
-        for step in 1.. {
-            if **entry.0 >= *next_possible {
-                break;
+        let mut row = later.next()?;
+        let mut step = 1;
+        let topic = loop {
+            let topic = row.topic_in(&mut buffer);
+            if *topic >= *next_possible {
+                break topic;
             }
             if step == STEPS_MAX {
                 later = search(Bound::Included(&next_possible));
             }
-            entry = later.next()?;
-        }
-        let (topic, message) = entry;
+            (row, step) = (later.next()?, step + 1);
+        };
         next_possible.clear();
-        topic.starts_with(prefix).then(|| (message, compare(topic, &levels, &mut next_possible)))
+        topic.starts_with(prefix).then(|| (row, compare(topic, &levels, &mut next_possible)))
     })
 }
 
@@ -128,7 +131,9 @@ mod tests {
             at: Timestamp::default(),
             publisher: None,
         };
-        topics.into_iter().map(|topic| (Arc::from(topic), Arc::new(message(topic)))).collect()
+        let mut space = SpaceMessages::default();
+        topics.into_iter().for_each(|topic| space.insert(&Arc::new(message(topic))));
+        space
     }
 
     fn selected(topics: &SpaceMessages, filter: &str) -> Vec<String> {

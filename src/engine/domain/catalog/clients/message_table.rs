@@ -1,15 +1,14 @@
 //! The table of stored messages: quotas, expiry, and lookup by topic filter.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
+use super::space_messages::SpaceMessages;
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
-use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::SpaceId;
@@ -23,9 +22,6 @@ pub const MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// An entity with at most this many topics has no entry in [`Messages::counts`]; nearly all devices have two.
 const UNCOUNTED_TOPICS_MAX: usize = 8;
-
-/// The topics of one space in string order.
-pub(super) type SpaceMessages = OrdMap<Arc<str>, Arc<StoredMessage>>;
 
 /// All stored messages, with their indices and totals.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -68,15 +64,13 @@ impl Holder {
 
 impl Messages {
     /// Every message with its space, in order.
-    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&SpaceId, &Arc<StoredMessage>)> {
-        self.by_space.iter().flat_map(|(space, topics)| topics.values().map(move |message| (space, message)))
+    pub(in crate::domain::catalog) fn iter(&self) -> impl Iterator<Item = (&SpaceId, Arc<StoredMessage>)> {
+        self.by_space
+            .iter()
+            .flat_map(|(space, topics)| topics.messages().map(move |message| (space, message)))
     }
 
-    pub(in crate::domain::catalog) fn get(
-        &self,
-        space: &SpaceId,
-        topic: &str,
-    ) -> Option<&Arc<StoredMessage>> {
+    pub(in crate::domain::catalog) fn get(&self, space: &SpaceId, topic: &str) -> Option<Arc<StoredMessage>> {
         self.by_space.get(space)?.get(topic)
     }
 
@@ -91,7 +85,7 @@ impl Messages {
     ) -> Result<u64, Rejection> {
         let old = self.get(space, &message.topic);
         // If the same publisher replaces a message, the topic is already counted.
-        if old.is_none_or(|old| old.publishing_device() != message.publishing_device())
+        if old.as_ref().is_none_or(|old| old.publishing_device() != message.publishing_device())
             && let Some(holder) = &Holder::of(message)
         {
             let (limit, max) = match holder {
@@ -128,7 +122,8 @@ impl Messages {
         let message: Arc<StoredMessage> = message.into();
         self.bytes += message.counted_bytes();
         let topics = self.by_space.entry(space.clone()).or_default();
-        let old = topics.insert(Arc::clone(&message.topic), Arc::clone(&message));
+        let old = topics.get(&message.topic);
+        topics.insert(&message);
         if let Some(at) = old.as_ref().and_then(|old| old.expires_at()) {
             self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
         }
@@ -148,26 +143,28 @@ impl Messages {
         }
     }
 
-    /// Like [`Self::insert`] for each message. Faster if these are all messages of the space in the order of their
-    /// topics, as in a snapshot.
-    pub(in crate::domain::catalog) fn load(&mut self, space: &SpaceId, messages: &[&Arc<StoredMessage>]) {
-        if self.by_space.contains_key(space) || !messages.is_sorted_by(|a, b| a.topic < b.topic) {
-            return messages.iter().for_each(|message| self.insert(space, Arc::clone(message)));
+    /// Like [`Self::insert`] for each message. Faster if these are all messages of the space, as in a snapshot.
+    pub(in crate::domain::catalog) fn load(&mut self, space: &SpaceId, topics: &SpaceMessages) {
+        if self.by_space.contains_key(space) {
+            return topics.messages().for_each(|message| self.insert(space, message));
         }
-        let topics = leaf_filling(messages).map(|it| (Arc::clone(&it.topic), Arc::clone(it)));
-        self.by_space.insert(space.clone(), topics.collect());
-        for group in
-            messages.chunk_by(|a, b| entity_prefix(&a.topic).is_some_and(|it| b.topic.starts_with(it)))
-        {
-            for message in group {
+        self.by_space.insert(space.clone(), topics.clone());
+        let mut messages = topics.messages().peekable();
+        while let Some(first) = messages.next() {
+            let prefix = entity_prefix(&first.topic);
+            let rest =
+                std::iter::from_fn(|| messages.next_if(|it| prefix.is_some_and(|p| it.topic.starts_with(p))));
+            let mut entity_topics = 0;
+            for message in std::iter::once(Arc::clone(&first)).chain(rest) {
+                entity_topics += 1;
                 self.bytes += message.counted_bytes();
                 self.expiring
                     .extend(message.expires_at().map(|at| (at, space.clone(), Arc::clone(&message.topic))));
             }
-            if !group[0].topic.starts_with('$') {
-                self.count(space, group[0]);
-            } else if group.len() > UNCOUNTED_TOPICS_MAX {
-                self.counts.extend(Holder::of(group[0]).map(|holder| (holder, group.len() as u64)));
+            if !first.topic.starts_with('$') {
+                self.count(space, &first);
+            } else if entity_topics > UNCOUNTED_TOPICS_MAX {
+                self.counts.extend(Holder::of(&first).map(|holder| (holder, entity_topics as u64)));
             }
         }
     }
@@ -175,7 +172,7 @@ impl Messages {
     pub(in crate::domain::catalog) fn remove(&mut self, space: &SpaceId, topic: &str) {
         let Some(topics) = self.by_space.get_mut(space) else { return };
         let Some(old) = topics.remove(topic) else { return };
-        if topics.is_empty() {
+        if topics.len() == 0 {
             self.by_space.remove(space);
         }
         if let Some(at) = old.expires_at() {
@@ -195,7 +192,7 @@ impl Messages {
     pub(in crate::domain::catalog) fn expired(
         &self,
         now: Timestamp,
-    ) -> impl Iterator<Item = &Arc<StoredMessage>> {
+    ) -> impl Iterator<Item = Arc<StoredMessage>> {
         let expired = self.expiring.iter().take_while(move |(at, ..)| *at <= now);
         expired.filter_map(|(_, space, topic)| self.get(space, topic))
     }
@@ -203,8 +200,7 @@ impl Messages {
     /// The topics of the entity that a permanent topic belongs to, up to one more than [`UNCOUNTED_TOPICS_MAX`].
     fn uncounted_topics(&self, space: &SpaceId, topic: &str) -> u64 {
         let (Some(topics), Some(prefix)) = (self.by_space.get(space), entity_prefix(topic)) else { return 0 };
-        let later = topics.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
-        later.take_while(|(topic, _)| topic.starts_with(prefix)).take(UNCOUNTED_TOPICS_MAX + 1).count() as u64
+        topics.rows_under(prefix).take(UNCOUNTED_TOPICS_MAX + 1).count() as u64
     }
 
     /// Adds the topic of a message that was just inserted to its holder's count.
@@ -241,11 +237,10 @@ impl Messages {
         let space = SpaceId::Registry(registry.clone());
         let prefix = format!("{DEVICES}/{device}/");
         let Some(topics) = self.by_space.get(&space) else { return };
-        let range = topics.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
-        let own = range.map(|(topic, _)| topic).take_while(|topic| topic.starts_with(&prefix));
+        let own = topics.rows_under(&prefix).map(|row| row.topic());
         let published = self.published.range((device.clone(), Arc::from(""))..);
         let published = published.take_while(|(publisher, _)| publisher == device).map(|(_, topic)| topic);
-        let doomed: Vec<Arc<str>> = own.chain(published).cloned().collect();
+        let doomed: Vec<Arc<str>> = own.chain(published.cloned()).collect();
         for topic in doomed {
             self.remove(&space, &topic);
         }
@@ -254,9 +249,11 @@ impl Messages {
     /// Removes all messages of a space. A registry's devices must already be deleted.
     pub(in crate::domain::catalog) fn remove_space(&mut self, space: &SpaceId) {
         let Some(topics) = self.by_space.remove(space) else { return };
-        self.bytes -= topics.values().map(|message| message.counted_bytes()).sum::<u64>();
-        for (at, message) in topics.values().filter_map(|it| Some((it.expires_at()?, it))) {
-            self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
+        for message in topics.messages() {
+            self.bytes -= message.counted_bytes();
+            if let Some(at) = message.expires_at() {
+                self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
+            }
         }
         self.counts.remove(&Holder::Entity(space.as_str().into()));
     }

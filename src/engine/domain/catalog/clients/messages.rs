@@ -3,10 +3,11 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use super::message_scan::{matches, matches_from};
+use super::space_messages::{MessageRow, SpaceMessages};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::entity::StoredPublisher;
@@ -36,9 +37,15 @@ pub struct Selection {
 }
 
 impl Catalog {
-    /// The stored message of one canonical topic.
-    pub fn stored_message(&self, space: &SpaceId, topic: &str) -> Option<&Arc<StoredMessage>> {
+    /// The stored message of one canonical topic. A small message is returned as a copy.
+    pub fn stored_message(&self, space: &SpaceId, topic: &str) -> Option<Arc<StoredMessage>> {
         self.messages.by_space.get(space)?.get(topic)
+    }
+
+    /// The payload of a topic, if the catalog shares the payload with its readers instead of returning copies. That is
+    /// true of every large payload.
+    pub fn shared_payload(&self, space: &SpaceId, topic: &str) -> Option<&Bytes> {
+        Some(&self.messages.by_space.get(space)?.get_whole(topic)?.payload)
     }
 
     /// Up to `max` stored messages that match a valid canonical filter. The cost is proportional to the number of
@@ -51,14 +58,14 @@ impl Catalog {
                 selection.truncated = true;
                 break;
             }
-            selection.messages.push(Arc::clone(message));
+            selection.messages.push(message);
         }
         selection
     }
 
     /// The number of stored messages, and their quota bytes.
     pub fn stored_message_totals(&self) -> (u64, u64) {
-        let count = self.messages.by_space.values().map(OrdMap::len).sum::<usize>();
+        let count = self.messages.by_space.values().map(SpaceMessages::len).sum::<usize>();
         (count as u64, self.messages.bytes)
     }
 
@@ -86,7 +93,7 @@ impl Catalog {
         space: &SpaceId,
         filter: &str,
         after: &str,
-    ) -> Option<&Arc<StoredMessage>> {
+    ) -> Option<Arc<StoredMessage>> {
         matches_from(self.messages.by_space.get(space)?, filter, Bound::Excluded(after)).next()
     }
 
@@ -97,12 +104,11 @@ impl Catalog {
         space: &SpaceId,
         filter: &'a str,
         after: &str,
-    ) -> Box<dyn Iterator<Item = &'a Arc<StoredMessage>> + 'a> {
+    ) -> Box<dyn Iterator<Item = Arc<StoredMessage>> + 'a> {
         let Some(topics) = self.messages.by_space.get(space) else { return Box::new(std::iter::empty()) };
         let from = Bound::Excluded(after);
         if filter.is_empty() {
-            let range = (from, Bound::Unbounded);
-            return Box::new(topics.range::<_, str>(range).map(|(_, message)| message));
+            return Box::new(topics.rows_from(from).map(MessageRow::message));
         }
         Box::new(matches_from(topics, filter, from))
     }

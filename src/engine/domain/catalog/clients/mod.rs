@@ -1,8 +1,8 @@
 //! Connected clients, and the messages that they store.
 //!
 //! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the packed [`activity`];
-//! stored [`messages`] in their [`message_table`], with the [`message_scan`], [`retained`], [`entry_reads`] and
-//! [`backfill`] for new subscribers.
+//! stored [`messages`] in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`],
+//! [`entry_reads`] and [`backfill`] for new subscribers.
 
 pub(super) mod activity;
 pub mod admission;
@@ -15,3 +15,4 @@ pub(super) mod monitoring;
 pub(super) mod retained;
 pub(super) mod session_table;
 pub(super) mod sessions;
+pub(super) mod space_messages;

@@ -70,8 +70,8 @@ struct Subscription {
 
 /// A retained message that is ready to send.
 #[derive(Debug)]
-pub struct DueMessage<'a> {
-    pub message: &'a StoredMessage,
+pub struct DueMessage {
+    pub message: Arc<StoredMessage>,
     /// The properties with the remaining expiry interval, in MQTT 5 encoding.
     pub properties: Bytes,
     /// The QoS for the reader.
@@ -147,12 +147,7 @@ impl RetainedReader {
     }
 
     /// Peeks at the next message. Returns `None` if that message was removed or must be skipped.
-    pub fn look<'a>(
-        &self,
-        catalog: &'a Catalog,
-        reader: &Principal,
-        now: Timestamp,
-    ) -> Option<DueMessage<'a>> {
+    pub fn look(&self, catalog: &Catalog, reader: &Principal, now: Timestamp) -> Option<DueMessage> {
         let (topic, ..) = self.next.first()?;
         let space = reader.space();
         let message = catalog.stored_message(&space, topic)?;
@@ -166,11 +161,11 @@ impl RetainedReader {
         let granted: Vec<_> = granted.filter(is_due).map(|it| it.granted).collect();
         let qos = granted.iter().map(|it| it.qos).max()?.min(message.qos);
         let may_read = catalog.may_read(reader, &self.labels, ClientIdValue::Sent(&self.client_id), topic);
-        if !may_read || !is_valid(catalog, &space, message) {
+        if !may_read || !is_valid(catalog, &space, &message) {
             return None;
         }
         let identifiers = granted.iter().filter_map(|it| it.identifier).collect();
-        Some(DueMessage { message, properties: message.sendable_at(now)?, qos, identifiers })
+        Some(DueMessage { properties: message.sendable_at(now)?, message, qos, identifiers })
     }
 
     /// Advances past the next message. Returns the cost of the search, as a number of messages.
@@ -188,11 +183,11 @@ impl RetainedReader {
             let (pattern, next) = &mut subscription.patterns[number];
             *next = topics.and_then(|topics| {
                 let scan = message_scan::examine(topics, pattern, Bound::Excluded(&topic));
-                let ((message, _), _) = scan
+                let ((row, _), _) = scan
                     .inspect(|_| examined += 1)
                     .zip(1..)
                     .find(|((_, is_match), count)| *is_match || *count == EXAMINED_TOPICS_MAX.get())?;
-                Some(Arc::clone(&message.topic))
+                Some(row.topic())
             });
             if let Some(next) = next {
                 self.next.insert((Arc::clone(next), filter, number));

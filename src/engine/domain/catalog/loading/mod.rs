@@ -3,10 +3,11 @@
 //! No record depends on the device indices, the operations or the stored messages. Each of these *sections* is
 //! therefore a job on a clone of the catalog, which the caller can give to another thread.
 //!
-//! Reading order: [`single`] records; [`runs`] of records, of [`certificates`] and of [`operations`]; this file, which
-//! schedules them.
+//! Reading order: [`single`] records; [`runs`] of records, of [`certificates`], [`operations`] and [`messages`]; this
+//! file, which schedules them.
 
 mod certificates;
+mod messages;
 mod operations;
 mod runs;
 mod single;
@@ -14,7 +15,7 @@ mod single;
 use std::iter::Peekable;
 
 pub use self::runs::ImportError;
-use self::runs::{ActivityRun, activity, device, message, persistent_session, take_run};
+use self::runs::{ActivityRun, activity, device, persistent_session, take_run};
 use super::record::Record;
 use super::resources::device_table::DeviceRecords;
 use super::state::Catalog;
@@ -89,8 +90,8 @@ impl Loader {
             self.catalog.load_certificates(&run)?;
         } else if let Some(run) = operations::take_operations(records, &self.catalog.devices) {
             self.begin(Section::Operations, |catalog| catalog.load_operations(run))?;
-        } else if let Some(run) = take_run(records, message) {
-            self.begin(Section::Messages, move |catalog| catalog.load_messages(&run))?;
+        } else if let Some(run) = messages::take_messages(records) {
+            self.begin(Section::Messages, |catalog| catalog.load_messages(run))?;
         } else if let Some(run) = take_run(records, activity) {
             self.activities.push(run);
         } else if let Some(run) = take_run(records, persistent_session) {

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 
 use super::single::check_new;
 use crate::domain::catalog::clients::activity::PackedActivity;
-use crate::domain::catalog::entity::{Device, Resource, StoredMessage, TopicAliases};
+use crate::domain::catalog::entity::{Device, Resource, TopicAliases};
 use crate::domain::catalog::queries::insertion_order::leaf_filling;
 use crate::domain::catalog::queries::orders::{
     DevicesByAge, DevicesByName, OperationsByAge, OperationsByEntity,
@@ -22,7 +22,6 @@ use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::operation::{Operation, OperationMetadata, OperationResponse};
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::id::DeviceId;
-use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::session::{Persistence, Session};
 
@@ -68,11 +67,6 @@ pub(super) fn take_run<T>(
 pub(super) fn device(record: &Record) -> Option<Arc<Device>> {
     let Record::Device(device) = record else { return None };
     Some(Arc::clone(device))
-}
-
-pub(super) fn message(record: &Record) -> Option<(SpaceId, Arc<StoredMessage>)> {
-    let Record::Message { space, message } = record else { return None };
-    Some((space.clone(), Arc::clone(message)))
 }
 
 pub(super) fn activity(record: &Record) -> Option<(DeviceId, PackedActivity)> {
@@ -160,22 +154,6 @@ impl Catalog {
         {
             *version = Arc::clone(current).into();
         }
-    }
-
-    /// Messages arrive in the order of their topics, which is nearly that of their devices.
-    pub(super) fn load_messages(
-        &mut self,
-        run: &Run<(SpaceId, Arc<StoredMessage>)>,
-    ) -> Result<(), ImportError> {
-        for (position, (space, message)) in run {
-            self.check_restored_message(space, message).map_err(ImportError::at(*position))?;
-        }
-        for of_space in run.chunk_by(|(_, (a, _)), (_, (b, _))| a == b) {
-            let (_, (space, _)) = &of_space[0];
-            let list: Vec<_> = of_space.iter().map(|(_, (_, message))| message).collect();
-            self.change_messages(space, |messages| messages.load(space, &list));
-        }
-        Ok(())
     }
 
     pub(super) fn load_activities(&mut self, run: ActivityRun) -> Result<(), ImportError> {

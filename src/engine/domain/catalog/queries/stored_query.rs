@@ -59,13 +59,13 @@ impl Catalog {
                 page.more = true;
                 break;
             }
-            page.messages.push(Arc::clone(message));
+            page.messages.push(message);
         }
         page
     }
 
     /// The stored message of a topic, unless it has expired.
-    pub fn stored_at(&self, space: &SpaceId, topic: &str, now: Timestamp) -> Option<&Arc<StoredMessage>> {
+    pub fn stored_at(&self, space: &SpaceId, topic: &str, now: Timestamp) -> Option<Arc<StoredMessage>> {
         self.stored_message(space, topic).filter(|message| message.expires_at().is_none_or(|end| now < end))
     }
 

@@ -238,7 +238,7 @@ fn an_overtaken_message_is_skipped_but_not_for_later_subscriptions() {
     }
     let (catalog, mut reader) = (&fixture.catalog, fixture.reader(&broker(), &["#"]));
     for topic in ["a", "c"] {
-        reader.skip(catalog.stored_message(&broker().space(), topic).expect("it is stored"));
+        reader.skip(&catalog.stored_message(&broker().space(), topic).expect("it is stored"));
     }
     reader.add(
         catalog,

@@ -54,7 +54,8 @@ fn a_deleted_device_leaves_nothing_stored() {
     fixture.done(Change::CreateDevice(device("d10", "r")));
     fixture.set_permanent("$devices/d10/state", "s").expect("allowed");
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
-    let topics: Vec<&str> = fixture.catalog.messages.iter().map(|(_, message)| &*message.topic).collect();
+    let topics: Vec<_> =
+        fixture.catalog.messages.iter().map(|(_, message)| message.topic.to_string()).collect();
     assert_eq!(topics, ["$devices/d10/state", "$devices/d2/state", "$registries/r/state"]);
     fixture.done(Change::CreateDevice(CreateDevice { ..device("d1", "r") }));
     assert_eq!(payload(&fixture, "$devices/d1/state"), None);

@@ -180,7 +180,7 @@ fn a_will_is_stored_like_any_message_and_delivered_if_there_is_no_room() {
     assert_eq!(fixture.fates(), ["stored", "stored"]);
     let stored =
         fixture.catalog.stored_message(&SpaceId::Registry(RegistryId::new("r")), "$devices/d1/state");
-    assert_eq!(stored.map(|it| &it.payload[..]), Some(&b"gone"[..]));
+    assert_eq!(stored.as_ref().map(|it| &it.payload[..]), Some(&b"gone"[..]));
     fixture
         .apply(Command::SetLimits(CatalogLimits { permanent_bytes_max: 0, ..CatalogLimits::default() }))
         .unwrap();

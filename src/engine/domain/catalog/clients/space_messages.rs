@@ -1,0 +1,181 @@
+//! The stored messages of one space, by topic. Small messages are [packed](crate::domain::packed).
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+use rookery_thresholds::Threshold;
+use smol_str::SmolStr;
+
+use crate::domain::catalog::entity::{StoredMessage, StoredPublisher};
+use crate::domain::id::DeviceId;
+use crate::domain::packed::{Pack, PackedRow, PageTree, pack_slice, unpack_slice};
+use crate::mqtt::qos::QoS;
+
+/// A message with more bytes of payload and properties stays whole, so that its readers share the payload.
+const PACKED_BYTES_MAX: Threshold = Threshold::new(512, 8);
+
+/// The messages in string order of their topics.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::domain::catalog) struct SpaceMessages {
+    /// Has every topic. The value is empty if the message is in `whole`.
+    rows: PageTree,
+    /// The messages that are large or have claims.
+    whole: OrdMap<Arc<str>, Arc<StoredMessage>>,
+}
+
+/// A message that is not unpacked yet.
+#[derive(Clone, Copy)]
+pub(in crate::domain::catalog) struct MessageRow<'a> {
+    table: &'a SpaceMessages,
+    row: PackedRow<'a>,
+}
+
+impl MessageRow<'_> {
+    /// Uses `buffer`, so that a scan does not allocate for each topic.
+    pub(super) fn topic_in<'b>(&self, buffer: &'b mut Vec<u8>) -> &'b str {
+        self.row.copy_key_to(buffer);
+        str::from_utf8(buffer).expect("the key is a topic")
+    }
+
+    pub(super) fn topic(&self) -> Arc<str> {
+        self.topic_in(&mut Vec::new()).into()
+    }
+
+    pub(super) fn message(self) -> Arc<StoredMessage> {
+        self.table.message(self.topic_in(&mut Vec::new()), self.row.value)
+    }
+}
+
+impl SpaceMessages {
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn get(&self, topic: &str) -> Option<Arc<StoredMessage>> {
+        Some(self.message(topic, self.rows.get(topic.as_bytes())?))
+    }
+
+    /// The message of a topic, only if the table shares that message with its readers.
+    pub(super) fn get_whole(&self, topic: &str) -> Option<&Arc<StoredMessage>> {
+        self.whole.get(topic)
+    }
+
+    pub(super) fn rows_from(&self, start: Bound<&str>) -> impl Iterator<Item = MessageRow<'_>> + use<'_> {
+        self.rows.rows_from(start.map(str::as_bytes)).map(|row| MessageRow { table: self, row })
+    }
+
+    pub(in crate::domain::catalog) fn messages(&self) -> impl Iterator<Item = Arc<StoredMessage>> {
+        let mut buffer = Vec::new();
+        self.rows_from(Bound::Unbounded).map(move |it| self.message(it.topic_in(&mut buffer), it.row.value))
+    }
+
+    /// The messages whose topics begin with `prefix`.
+    pub(super) fn rows_under(&self, prefix: &str) -> impl Iterator<Item = MessageRow<'_>> {
+        let mut buffer = Vec::new();
+        self.rows_from(Bound::Included(prefix))
+            .take_while(move |it| it.topic_in(&mut buffer).starts_with(prefix))
+    }
+
+    /// Adds a message, or replaces the one with the same topic.
+    pub(in crate::domain::catalog) fn insert(&mut self, message: &Arc<StoredMessage>) {
+        let packed = pack(message);
+        self.rows.insert(message.topic.as_bytes(), packed.as_deref().unwrap_or_default());
+        if packed.is_some() {
+            self.whole.remove(&message.topic);
+        } else {
+            self.whole.insert(Arc::clone(&message.topic), Arc::clone(message));
+        }
+    }
+
+    pub(super) fn remove(&mut self, topic: &str) -> Option<Arc<StoredMessage>> {
+        let message = self.get(topic)?;
+        self.rows.remove(topic.as_bytes());
+        self.whole.remove(topic);
+        Some(message)
+    }
+
+    fn message(&self, topic: &str, value: &[u8]) -> Arc<StoredMessage> {
+        if value.is_empty() { Arc::clone(&self.whole[topic]) } else { Arc::new(unpack(topic, value)) }
+    }
+}
+
+/// `None` if the message must stay whole.
+fn pack(message: &StoredMessage) -> Option<Vec<u8>> {
+    /// Enough for the other fields of most messages.
+    const FIELD_BYTES: usize = 48;
+    let StoredMessage { topic: _, payload, properties, qos, index, offset, at, publisher } = message;
+    let content_bytes = Some(payload.len() + properties.len()).filter(|it| *it <= PACKED_BYTES_MAX.get())?;
+    let publisher = match publisher.as_deref() {
+        None => None,
+        Some(StoredPublisher { device, claims: None }) => Some(SmolStr::new(device.as_str())),
+        Some(StoredPublisher { claims: Some(_), .. }) => return None,
+    };
+    let mut bytes = Vec::with_capacity(content_bytes + FIELD_BYTES);
+    qos.bits().pack(&mut bytes);
+    index.pack(&mut bytes);
+    offset.pack(&mut bytes);
+    at.pack(&mut bytes);
+    publisher.pack(&mut bytes);
+    pack_slice(properties, &mut bytes);
+    bytes.extend_from_slice(payload);
+    Some(bytes)
+}
+
+fn unpack(topic: &str, mut value: &[u8]) -> StoredMessage {
+    let bytes = &mut value;
+    let publisher =
+        |device: SmolStr| Arc::new(StoredPublisher { device: DeviceId::new(device), claims: None });
+    StoredMessage {
+        topic: topic.into(),
+        qos: QoS::from_bits(Pack::unpack(bytes)).expect("a QoS was packed"),
+        index: Pack::unpack(bytes),
+        offset: Pack::unpack(bytes),
+        at: Pack::unpack(bytes),
+        publisher: Option::unpack(bytes).map(publisher),
+        properties: unpack_slice(bytes).into(),
+        payload: Bytes::copy_from_slice(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::timestamp::Timestamp;
+
+    #[test]
+    fn packed_and_whole_messages_keep_their_content_and_replace_each_other() {
+        let _normal = rookery_thresholds::select_on_this_thread(false);
+        let small = StoredMessage {
+            topic: "site/рига/state".into(),
+            payload: vec![0xff; 510].into(),
+            properties: [1, 1].into(),
+            qos: QoS::ExactlyOnce,
+            index: 1 << 40,
+            offset: 300,
+            at: Timestamp::from_nanoseconds(u64::MAX),
+            publisher: None,
+        };
+        let published = |claims| {
+            let publisher = StoredPublisher { device: DeviceId::new("d".repeat(50)), claims };
+            StoredMessage { publisher: Some(publisher.into()), ..small.clone() }
+        };
+        let large = StoredMessage { payload: vec![0; 511].into(), ..small.clone() };
+        let mut table = SpaceMessages::default();
+        for (message, is_whole) in [
+            (small.clone(), false),
+            (large, true),
+            (published(None), false),
+            (published(Some(Arc::default())), true),
+        ] {
+            let message = Arc::new(message);
+            table.insert(&message);
+            assert_eq!(table.get(&message.topic).as_ref(), Some(&message));
+            assert_eq!(table.get_whole(&message.topic).is_some(), is_whole);
+            assert_eq!(Vec::from_iter(table.messages()), [message]);
+        }
+        assert!(table.remove(&small.topic).is_some());
+        assert_eq!(table, SpaceMessages::default());
+    }
+}
