@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::stored_log::{LoggedChange, LoggedEntry};
+use crate::domain::catalog::Record;
 
 /// Texts that the descriptions of the log must contain.
 const OUTCOMES: [&str; 15] = [
@@ -46,4 +47,33 @@ pub(super) fn check(name: &str, log: &[LoggedEntry], text: &str) {
     let commands: usize = log.iter().map(size).sum();
     let rejected = text.lines().filter(|it| it.starts_with("rejected ")).count();
     assert!(rejected * 2 < commands, "{name} has {rejected} rejections in {commands} commands");
+}
+
+/// The results of [`unusual_kind`], sorted.
+pub(super) const UNUSUAL_KINDS: [&str; 7] = [
+    "certificate chain",
+    "empty certificate",
+    "large payload",
+    "long client ID",
+    "long list",
+    "long topic",
+    "properties",
+];
+
+pub(super) fn unusual_kind(record: &Record) -> Option<&'static str> {
+    Some(match record {
+        Record::Certificate { certificate, .. } => {
+            match certificate.certificate_data.text().matches("BEGIN").count() {
+                0 => "empty certificate",
+                1 => return None,
+                _ => "certificate chain",
+            }
+        }
+        Record::Message { message, .. } if message.payload.len() > 512 => "large payload",
+        Record::Message { message, .. } if message.properties.len() > 5 => "properties",
+        Record::Message { message, .. } if message.topic.len() > 255 => "long topic",
+        Record::PersistentSession { session, .. } if session.subscriptions.is_long() => "long list",
+        Record::PersistentSession { session, .. } if session.client_id.len() > 255 => "long client ID",
+        _ => return None,
+    })
 }

@@ -12,6 +12,7 @@ mod derived;
 mod description;
 mod stored_log;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -78,6 +79,22 @@ fn stored_logs_replay_unchanged_across_snapshots() {
 #[test]
 fn stored_logs_replay_unchanged() {
     replay_all(|| |_: &mut Replay, _| ());
+}
+
+/// The generator's commands may be rejected, and would then protect nothing.
+#[test]
+fn the_log_of_format_9_stores_unusual_records() {
+    let _normal = rookery_thresholds::select_on_this_thread(false);
+    let (mut replay, mut found) = (Replay::new(), BTreeSet::new());
+    for (number, entry) in (1_usize..).zip(&stored_log::read("format-9")) {
+        replay.apply(entry, false);
+        if number.is_multiple_of(CHECKPOINT_ENTRIES) {
+            replay
+                .replica
+                .read(|catalog| found.extend(catalog.records().filter_map(|it| coverage::unusual_kind(&it))));
+        }
+    }
+    assert_eq!(Vec::from_iter(found), coverage::UNUSUAL_KINDS);
 }
 
 #[test]
