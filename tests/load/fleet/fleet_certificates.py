@@ -1,14 +1,14 @@
 """Certificates for the rows of a device table. This needs `openssl`."""
 
 import datetime
-import itertools
 import os
 import random
 import re
 import ssl
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 KEY_OPTIONS = {
     "p256": ["ec", "-pkeyopt", "ec_paramgen_curve:P-256"],
@@ -23,8 +23,8 @@ EXTENSIONS = [
     "authorityKeyIdentifier=keyid",
 ]
 YEAR_S = 365 * 24 * 3600
-# Two UTCTime values, of which the second is the expiry.
-VALIDITY = re.compile(rb"\x17\x0d\d{12}Z\x17\x0d(\d{12}Z)")
+# Two UTCTime values: the start and the expiry.
+VALIDITY = re.compile(rb"\x17\x0d(\d{12}Z)\x17\x0d(\d{12}Z)")
 # The start of the subject key identifier, which has 20 more bytes.
 KEY_IDENTIFIER = b"\x06\x03\x55\x1d\x0e\x04\x16\x04\x14"
 
@@ -54,7 +54,7 @@ def elements(der: bytes, within: range) -> list[range]:
 
 
 def random_parts(der: bytes, is_rsa: bool) -> list[range]:
-    """The serial number, key, key identifier and signature. Each keeps its first byte, which has its sign or format."""
+    """The key, signature, serial number and key identifier. Each keeps its first byte, which has its sign or format."""
     [certificate] = elements(der, range(len(der)))
     signed, _, signature = elements(der, certificate)
     _, serial_number, _, _, _, _, key_info, _ = elements(der, signed)
@@ -67,22 +67,48 @@ def random_parts(der: bytes, is_rsa: bool) -> list[range]:
         # An integer with a leading zero must keep its highest bit.
         numbers = [number[1:] if der[number.start] == 0 else number for number in numbers]
     identifier = der.index(KEY_IDENTIFIER) + len(KEY_IDENTIFIER)
-    return [part[1:] for part in (serial_number, range(identifier, identifier + 20), *numbers)]
+    return [part[1:] for part in (*numbers, serial_number, range(identifier, identifier + 20))]
 
 
-def certificates(key: str) -> Iterator[str]:
+def private_key(number: int) -> Any:
+    """The P-256 key of a device. Only a fleet that connects with its certificates needs `cryptography`."""
+    from cryptography.hazmat.primitives.asymmetric import ec
+
+    return ec.derive_private_key(random.Random(f"key {number}").getrandbits(255) + 1, ec.SECP256R1())
+
+
+class FleetCertificates:
     """Certificates that differ from each other as much as a real CA's do, so that they compress no better.
 
-    They are copies of one certificate with random bytes in place of keys and signatures, because a million RSA keys
-    would take days. Registering a certificate checks neither."""
-    template = issue_template(key)
-    parts = random_parts(template, key.startswith("rsa"))
-    [template_expiry] = VALIDITY.findall(template)
-    now, source = datetime.datetime.now(datetime.UTC), random.Random(1)
-    for number in itertools.count():
-        expiry = now + datetime.timedelta(seconds=source.randrange(YEAR_S, 5 * YEAR_S))
-        named = template.replace(b"meter-0000000", b"meter-%07d" % number)
-        der = bytearray(named.replace(template_expiry, f"{expiry:%y%m%d%H%M%S}Z".encode()))
-        for part in parts:
+    They are copies of a template with random bytes in place of keys and signatures, because a million RSA keys would
+    take days. Registering a certificate checks neither. Connecting needs `has_real_keys`, which is only for P-256."""
+
+    def __init__(self, key: str, has_real_keys: bool = False, template: bytes = b"") -> None:
+        """The same template gives the same certificates."""
+        self.template, self.has_real_keys = template or issue_template(key), has_real_keys
+        self.parts = random_parts(self.template, key.startswith("rsa"))
+        [(start, self.template_expiry)] = VALIDITY.findall(self.template)
+        self.start = datetime.datetime.strptime(start.decode(), "%y%m%d%H%M%S%z")
+
+    def pem(self, number: int) -> str:
+        source = random.Random(number)
+        expiry = self.start + datetime.timedelta(seconds=source.randrange(YEAR_S, 5 * YEAR_S))
+        named = self.template.replace(b"meter-0000000", b"meter-%07d" % number)
+        der = bytearray(named.replace(self.template_expiry, f"{expiry:%y%m%d%H%M%S}Z".encode()))
+        for part in self.parts:
             der[part.start : part.stop] = source.randbytes(len(part))
-        yield ssl.DER_cert_to_PEM_cert(bytes(der))
+        if self.has_real_keys:
+            point, key = private_key(number).public_key().public_numbers(), self.parts[0]
+            der[key.start : key.stop] = point.x.to_bytes(32) + point.y.to_bytes(32)
+        return ssl.DER_cert_to_PEM_cert(bytes(der))
+
+    def tls(self, number: int, ca_file: Path) -> ssl.SSLContext:
+        """The TLS settings of one device."""
+        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+        context = ssl.create_default_context(cafile=ca_file)
+        with tempfile.NamedTemporaryFile(buffering=0) as file:
+            key = private_key(number).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+            file.write(self.pem(number).encode() + key)
+            context.load_cert_chain(file.name)
+        return context

@@ -2,6 +2,7 @@
 
 import select
 import socket
+import ssl
 import struct
 import time
 from collections.abc import Callable
@@ -80,6 +81,8 @@ class Wakes:
     series: int = 0
     # Once this is true, no further wake starts, and `count` becomes the number that have started.
     is_over: Callable[[], bool] | None = None
+    # The TLS settings of each device, which then connects with its certificate.
+    tls: Callable[[int], ssl.SSLContext] | None = None
     durations: list[float] = field(default_factory=list)
 
     def run(self) -> None:
@@ -109,7 +112,13 @@ class Wakes:
         wake = Wake(socket.socket(), time.monotonic())
         wake.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         wake.socket.connect((HOST, self.ports[number % len(self.ports)]))
-        wake.socket.send(connect(device_id(number), device_id(number), is_clean=False))
+        if self.tls:
+            wake.socket.settimeout(WAKE_TIMEOUT_S)
+            wake.socket = self.tls(number).wrap_socket(wake.socket, server_hostname=HOST)
+            wake.socket.setblocking(False)
+            wake.socket.send(raw_mqtt.connect(device_id(number), is_clean=False, keep_alive_s=240))
+        else:
+            wake.socket.send(connect(device_id(number), device_id(number), is_clean=False))
         return wake
 
     def state(self) -> bytes:
@@ -118,7 +127,12 @@ class Wakes:
 
     def advance(self, wake: Wake) -> bool:
         """Handles the server's packets. Returns false when the wake is over."""
-        if not (more := wake.socket.recv(4096)):
+        try:
+            # A whole TLS record, because epoll does not see the rest of one.
+            more = wake.socket.recv(16_384)
+        except ssl.SSLWantReadError:
+            return True
+        if not more:
             if not wake.is_leaving:
                 raise ConnectionError("the server closed the connection of a device")
             return False

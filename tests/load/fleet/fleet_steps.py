@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from fleet_certificates import certificates
+from fleet_certificates import FleetCertificates
 from fleet_clients import PASSWORD, Client, Wakes, device_id
 from fleet_data import SavedData
 from fleet_meter import MIB, Row, measured
@@ -42,13 +42,18 @@ def cheap_hash() -> str:
 
 
 class Fleet:
-    def __init__(self, cluster: Cluster, devices: int, rounds: int = 1, saved: Path | None = None, key: str = "") -> None:
-        """With a `key` type, each device also has a certificate."""
-        self.key = key
+    def __init__(
+        self, cluster: Cluster, devices: int, rounds: int = 1, saved: Path | None = None, key: str = "", uses_tls: bool = False
+    ) -> None:
+        """With a `key` type, each device also has a certificate. If the fleet `uses_tls`, devices connect with it."""
+        self.key, self.uses_tls = key, uses_tls
         self.cluster, self.devices, self.rounds = cluster, devices, rounds
         # The directory for copies of the first node's data, and the copy from directly after the fleet was built.
         self.saved = saved or cluster.folder
         self.built = SavedData(self.saved / "snapshot")
+        details = self.built.details()
+        template = bytes.fromhex(details.get("template", "") if details.get("key") == key else "")
+        self.certificates = FleetCertificates(key, uses_tls, template) if key else None
         self.empty_bytes = 0
         self.woken = 0
         # The value of `woken`, and the time, at the end of each series of wakes.
@@ -70,11 +75,11 @@ class Fleet:
     def import_devices(self) -> None:
         cluster = self.cluster
         with (cluster.folder / "meters.csv").open("w") as table:
-            pems = certificates(self.key) if self.key else None
+            pems = self.certificates
             table.write(f"id,name,label.site,label.model,password_hash{',certificate_pem' if pems else ''}\n")
             for number in range(self.devices):
                 table.write(f"{device_id(number)},{device_id(number)},site-{number % 1000},m{number % 7},{cheap_hash()}")
-                table.write(f',"{next(pems)}"\n' if pems else "\n")
+                table.write(f',"{pems.pem(number)}"\n' if pems else "\n")
         with measured(cluster, "import csv"):
             cluster.cli("import", "csv", "meters.csv", "--registry-id", "meters", "--out", "imported")
         with measured(cluster, "apply") as row:
@@ -87,8 +92,8 @@ class Fleet:
         if details := self.built.details():
             if details["devices"] != self.devices:
                 raise ValueError(f"{self.built.path} has {details['devices']} devices (--devices is {self.devices})")
-            if details.get("key", "") != self.key:
-                raise ValueError(f"{self.built.path} was built with another value of --certificates")
+            if (details.get("key", ""), details.get("uses_tls", False)) != (self.key, self.uses_tls):
+                raise ValueError(f"{self.built.path} was built with another value of --certificates or --tls")
             self.empty_bytes = details["empty_bytes"]
             with measured(cluster, "start on the kept fleet", has_bystanders=False):
                 cluster.add_node(restore=self.built.restore)
@@ -109,7 +114,9 @@ class Fleet:
         with measured(cluster, "a snapshot", has_bystanders=False):
             self.snapshot()
         cluster.settle()
-        self.built.save(node, {"devices": self.devices, "key": self.key, "empty_bytes": self.empty_bytes})
+        template = self.certificates.template.hex() if self.certificates else ""
+        credentials = {"key": self.key, "uses_tls": self.uses_tls, "template": template}
+        self.built.save(node, {"devices": self.devices, "empty_bytes": self.empty_bytes} | credentials)
         wait_for(node.is_ready, 60, "the node is ready after its pause")
 
     def join(self, nodes: int) -> None:
@@ -124,7 +131,10 @@ class Fleet:
 
     def wake(self, row: Row, count: int, rate: int = 0, **options: Any) -> None:
         """Wakes the devices that have slept longest. The options are those of `Wakes`."""
-        ports = [node.ports["mqtt"] for node in self.cluster.running()]
+        running = self.cluster.running()
+        ports = [node.ports["mqtts" if self.uses_tls else "mqtt"] for node in running]
+        if self.uses_tls and (certificates := self.certificates):
+            options["tls"] = lambda number: certificates.tls(number, running[number % len(running)].server.data / "pki/ca.pem")
         wakes = Wakes(ports, self.devices, self.woken, count, rate, **options)
         wakes.run()
         self.woken += wakes.count

@@ -51,6 +51,7 @@ def main() -> None:
     parser.add_argument("--before", type=Path, help="another binary to compare with; 0.4.0 skips the rollout")
     parser.add_argument("--devices", type=int, default=200_000)
     parser.add_argument("--certificates", choices=KEY_OPTIONS, default="", help="register one with this key for each device")
+    parser.add_argument("--tls", action="store_true", help="devices connect with their certificates")
     parser.add_argument("--before-without-certificates", action="store_true", help="shows the cost of --certificates")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--memory", default="0", help="node.memory_bytes_max, such as 4GiB")
@@ -61,6 +62,8 @@ def main() -> None:
         parser.error(f"no such step: {', '.join(sorted(unknown))}")
     if arguments.rounds < 1:
         parser.error(f"--rounds must be at least 1 (got {arguments.rounds})")
+    if arguments.tls and (arguments.certificates != "p256" or arguments.before_without_certificates):
+        parser.error("--tls needs --certificates p256 for every fleet")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     with contextlib.ExitStack() as stages:
         fleets = []
@@ -71,7 +74,7 @@ def main() -> None:
                 cluster = Cluster(stages.enter_context(Stage(program.resolve())), arguments.memory, label)
                 key = "" if name == "before" and arguments.before_without_certificates else arguments.certificates
                 saved = arguments.keep and arguments.keep / name
-                fleets.append(Fleet(cluster, arguments.devices, arguments.rounds, saved, key))
+                fleets.append(Fleet(cluster, arguments.devices, arguments.rounds, saved, key, arguments.tls))
         print(" " * len(fleets[0].cluster.label) + HEADER, flush=True)
         # A step that fails must not lose the figures of earlier steps.
         stages.callback(print_summary, fleets)
