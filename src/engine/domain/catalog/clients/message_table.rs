@@ -74,6 +74,20 @@ impl Messages {
         self.by_space.get(space)?.get(topic)
     }
 
+    /// The estimated memory of all messages. Visits each space.
+    pub(in crate::domain::catalog) fn memory_bytes(&self) -> u64 {
+        /// In addition to the topic, payload and properties. A page holds the common part of its topics once.
+        const ROW_BYTES: u64 = 20;
+        const WHOLE_MESSAGE_BYTES: u64 = 280;
+        let count = |of_space: fn(&SpaceMessages) -> usize| {
+            self.by_space.values().map(of_space).sum::<usize>() as u64
+        };
+        let content_bytes = self.bytes - count(SpaceMessages::len) * MESSAGE_OVERHEAD_BYTES;
+        content_bytes
+            + count(SpaceMessages::len) * ROW_BYTES
+            + count(SpaceMessages::whole_count) * WHOLE_MESSAGE_BYTES
+    }
+
     /// Returns by how many bytes the table would grow. With `limits_only_growth`, a table that exceeds a lowered limit
     /// still accepts a replacement that is no larger.
     pub(in crate::domain::catalog) fn check_room(

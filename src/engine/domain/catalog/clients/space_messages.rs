@@ -53,6 +53,11 @@ impl SpaceMessages {
         self.rows.len()
     }
 
+    /// The number of messages that are not packed.
+    pub(super) fn whole_count(&self) -> usize {
+        self.whole.len()
+    }
+
     pub(super) fn get(&self, topic: &str) -> Option<Arc<StoredMessage>> {
         Some(self.message(topic, self.rows.get(topic.as_bytes())?))
     }

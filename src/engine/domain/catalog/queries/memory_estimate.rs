@@ -10,15 +10,13 @@ const SPACE_BYTES: u64 = 2000;
 /// Without the device's own fields.
 const DEVICE_BYTES: u64 = 260;
 /// Without the PEM text.
-const CERTIFICATE_BYTES: u64 = 340;
+const CERTIFICATE_BYTES: u64 = 280;
 const RESTORABLE_CERTIFICATE_BYTES: u64 = 70;
 const PASSWORD_BYTES: u64 = 170;
 const SESSION_BYTES: u64 = 400;
-const PERSISTENT_SESSION_BYTES: u64 = 650;
+const PERSISTENT_SESSION_BYTES: u64 = 550;
 /// With a small payload.
 const WILL_BYTES: u64 = 600;
-/// In addition to what the quota counts.
-const STORED_MESSAGE_BYTES: u64 = 130;
 /// In addition to what the quota counts.
 const COMMAND_BYTES: u64 = 100;
 const ROLLOUT_RECORD_BYTES: u64 = 120;
@@ -47,8 +45,7 @@ impl Catalog {
         parts.add(Devices, self.devices.device_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
-        let (messages, message_bytes) = self.stored_message_totals();
-        parts.add(StoredMessages, message_bytes + messages * STORED_MESSAGE_BYTES);
+        parts.add(StoredMessages, self.messages.memory_bytes());
         for commands in [&self.mailboxes.open, &self.mailboxes.done] {
             parts.add(Commands, commands.bytes + commands.count * COMMAND_BYTES);
         }
