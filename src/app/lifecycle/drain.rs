@@ -283,7 +283,8 @@ impl Pace {
     /// How many of the `left` sessions to end in this step.
     fn step_size(&self, left: u64) -> usize {
         let Some(deadline) = self.deadline else { return self.sessions };
-        let steps_left = (deadline - Instant::now()).div_duration_f64(self.steps.period()) as u64 + 1;
+        let steps_left =
+            (deadline - tokio::time::Instant::now()).div_duration_f64(self.steps.period()) as u64 + 1;
         self.sessions.max(usize::try_from(left.div_ceil(steps_left)).unwrap_or(usize::MAX))
     }
 }

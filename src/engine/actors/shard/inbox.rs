@@ -166,7 +166,9 @@ impl ShardBatch {
     ) {
         let target = member.map(|member| LocalSlot::from(member.slot));
         let delivery = if is_plain_for(assigned.message, member) {
-            Delivery::AssignedPlain(PlainAssignment::new(self, assigned, member))
+            let plain = PlainAssignment::new(&mut self.arena, assigned, member);
+            self.shared_bytes += plain.shared_bytes();
+            Delivery::AssignedPlain(plain)
         } else {
             let frame = encode_acknowledged_for_member(scratch, assigned, member);
             self.shared_bytes += frame.bytes();

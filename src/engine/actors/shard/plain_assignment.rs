@@ -4,7 +4,6 @@
 //! as it was published, whatever the first member's MQTT version and options.
 
 use super::frame::SharedPayload;
-use super::inbox::ShardBatch;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
@@ -30,9 +29,9 @@ pub struct PlainAssignment {
 }
 
 impl PlainAssignment {
-    /// Copies the message into `batch`.
+    /// Copies the message into the arena of a batch, unless its payload is large.
     pub(super) fn new(
-        batch: &mut ShardBatch,
+        arena: &mut Vec<u8>,
         &AssignedMessage { group, hops, name, message }: &AssignedMessage<'_>,
         member: Option<&ConnectedMember>,
     ) -> Self {
@@ -40,15 +39,19 @@ impl PlainAssignment {
             OutgoingPayload::Copied(payload) => (*payload, None),
             OutgoingPayload::Shared(payload) => (&[][..], Some(payload.clone())),
         };
-        let (start, [properties, more_properties]) = (batch.arena.len(), message.properties.parts());
+        let (start, [properties, more_properties]) = (arena.len(), message.properties.parts());
         for part in [name.as_bytes(), properties, more_properties, small_payload] {
-            batch.arena.extend_from_slice(part);
+            arena.extend_from_slice(part);
         }
-        batch.shared_bytes += large_payload.as_ref().map_or(0, |payload| payload.len());
         let lengths = [name.len(), message.properties.len(), small_payload.len()]
             .map(|length| u32::try_from(length).expect("a packet has fewer than 256 MiB"));
         let member = member.map(|member| (member.slot.into(), member.version, member.options));
         Self { group, hops, qos: message.qos, retain: message.retain, member, start, lengths, large_payload }
+    }
+
+    /// The bytes of the message outside the arena.
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.large_payload.as_ref().map_or(0, |payload| payload.len())
     }
 
     /// The bytes of the message in the arena.
