@@ -95,6 +95,9 @@ pub trait Operators: Send + Sync + 'static {
     /// This node's topic resolution options.
     fn topic_options(&self) -> TopicOptions;
 
+    /// This node's `cluster.display_name`; empty if it is not set.
+    fn display_name(&self) -> &str;
+
     /// This node's port for MQTT over TLS.
     fn mqtts_port(&self) -> Option<u16>;
 

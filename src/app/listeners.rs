@@ -121,6 +121,7 @@ pub async fn open(
     let mut api_settings = ListenerSettings::new("api", ConnectionLimit::new(shares.api));
     api_settings.pending_handshakes_max = API_CONNECTIONS_MAX;
     api_settings.lists_refused = false;
+    api_settings.plain_http_timeout = Some(config.limits.handshake_timeout());
 
     let on_acceptor = acceptor.enter();
     let is_closed = close_for_balancers(config, parts, service);

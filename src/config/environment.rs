@@ -59,9 +59,15 @@ fn unquote(written: &str) -> Option<String> {
     is_quoted.then(|| ValueDeserializer::parse(written).and_then(String::deserialize).ok())?
 }
 
-/// A warning for a variable that would set a configuration key if it had one more underscore.
+/// A warning for a variable that looks like a setting but sets nothing. The warning never includes the value.
 pub fn unread_variable(name: &str) -> Option<String> {
     let written = name.strip_prefix(PREFIX)?.to_ascii_lowercase();
+    if matches!(written.as_str(), "admin_token" | "admin_token_file") {
+        return Some(format!(
+            "{name} is ignored: put the token in a file, and set {PREFIX}SECURITY__ADMIN_TOKEN_FILE to its path"
+        ));
+    }
+    let written = written.replace(['.', '-'], "_");
     let (section, key) = written.split_once('_')?;
     serde_json::to_value(Raw::default()).ok()?.get(section)?.get(key)?;
     let meant = format!("{PREFIX}{section}__{key}").to_ascii_uppercase();
@@ -93,6 +99,22 @@ mod tests {
             (r#"["[::1]:1", é, "c,\"\u0064"]"#, json!(["[::1]:1", "é", "c,\"d"])),
         ] {
             assert_eq!(readings(written)[0], expected, "{written}");
+        }
+    }
+
+    /// These variables were ignored without a warning.
+    #[test]
+    fn a_variable_that_resembles_a_setting_names_the_right_one() {
+        for (name, meant) in [
+            ("ROOKERY_LISTEN.MQTT", "ROOKERY_LISTEN__MQTT,"),
+            ("ROOKERY_NODE.DATA-DIR", "ROOKERY_NODE__DATA_DIR,"),
+            ("ROOKERY_ADMIN_TOKEN", "ROOKERY_SECURITY__ADMIN_TOKEN_FILE"),
+            ("ROOKERY_ADMIN_TOKEN_FILE", "ROOKERY_SECURITY__ADMIN_TOKEN_FILE"),
+        ] {
+            assert!(unread_variable(name).unwrap().contains(meant), "{name}");
+        }
+        for name in ["ROOKERY_CONTEXT", "ROOKERY_TOKEN_FILE", "ROOKERY_LISTEN__MQTT"] {
+            assert_eq!(unread_variable(name), None, "{name}");
         }
     }
 

@@ -152,6 +152,9 @@ impl Listen {
 /// The `[cluster]` section.
 #[derive(Debug, Clone)]
 pub struct Cluster {
+    /// The name that the console and the CLI show; empty if there is none. It is not replicated, so that a cluster
+    /// restored from a backup does not inherit it.
+    pub display_name: String,
     /// The `host:port` at which other nodes reach this node. `None`: the peer listener's address.
     pub advertise: Option<String>,
     /// Nodes of the cluster to join, `host:port`. Used on the first start only.

@@ -267,6 +267,8 @@ settings! {
 
     /// Cluster membership.
     RawCluster "cluster" {
+        /// The cluster's name in the console and in the CLI's prompts. Empty: none.
+        display_name: String = String::new();
         /// Address at which other nodes reach this node. None: the peer listener's address.
         advertise_peer: Option<String> = None;
         /// Nodes of the cluster to join. Used only on the first start.

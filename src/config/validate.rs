@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rookery_engine::domain::placement::StorageSettings;
+use rookery_engine::domain::plain_text;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::host::hosts;
@@ -17,6 +18,8 @@ use super::{
     AnonymousAccess, Cluster, Config, Log, LogFormat, NODE_NAME_BYTES_MAX, NodeConfig, OutputConfig, Problem,
     Problems, QueueConfig, Security,
 };
+
+const DISPLAY_NAME_CHARACTERS_MAX: usize = 63;
 
 /// Below this, an empty node would refuse clients. Such a value usually lacks its unit.
 const MEMORY_BYTES_MIN: u64 = 64 << 20;
@@ -81,6 +84,15 @@ pub(super) struct ProblemList {
 impl ProblemList {
     pub(super) fn add(&mut self, key: &str, value: impl std::fmt::Display, rule: impl Into<String>) {
         self.problems.push(Problem::new(key, value.to_string(), rule.into()));
+    }
+
+    fn display_name(&mut self, name: &str) -> String {
+        let name = name.trim();
+        if name.chars().count() > DISPLAY_NAME_CHARACTERS_MAX || !name.chars().all(plain_text::is_plain) {
+            let rule = format!("must have at most {DISPLAY_NAME_CHARACTERS_MAX} printable characters");
+            self.add("cluster.display_name", plain_text::one_line(name), rule);
+        }
+        name.into()
     }
 
     fn node_name(&mut self, name: &str) -> String {
@@ -169,6 +181,7 @@ impl ProblemList {
             raw.join_secret_file.as_ref().map(|file| self.file("cluster.join_secret_file", file));
         let lease = raw.lease_ms.map(|lease| self.between("cluster.lease_ms", lease, LEASE_MS));
         Cluster {
+            display_name: self.display_name(&raw.display_name),
             kubernetes_record: raw
                 .kubernetes_record
                 .as_ref()

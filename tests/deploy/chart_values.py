@@ -165,6 +165,12 @@ class ChartValues(unittest.TestCase):
             self.assertIn("runAsNonRoot: true", printed)
             self.assertNotIn("10001", printed)
 
+    def test_the_display_name_is_written_only_if_set(self):
+        self.assertNotIn("DISPLAY_NAME", template("").stdout)
+        named = pods(render('{displayName: "Plant 7: production", edge: {replicas: 1}}'))
+        for name in "rookery", "rookery-edge":
+            self.assertEqual(variables(named[name])["ROOKERY_CLUSTER__DISPLAY_NAME"], "Plant 7: production")
+
     def test_only_pods_behind_the_service_rebalance(self):
         cases = {
             "edge.replicas=2": 0,

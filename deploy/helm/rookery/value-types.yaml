@@ -10,6 +10,7 @@ image: {repository: string, tag: string, pullPolicy: one of Always IfNotPresent 
 imagePullSecrets: list of map
 nameOverride: string
 fullnameOverride: string
+displayName: string
 clusterDomain: string
 listen: string
 ipFamilyPolicy: one of SingleStack PreferDualStack RequireDualStack

@@ -12,6 +12,9 @@ image:
 imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
+# The name that the console and the CLI's prompts show, such as "production". Clear it before you run a release
+# older than 0.10.0.
+displayName: ""
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 # The listen address of the nodes. Use "[::]" if pods have only IPv6 addresses.

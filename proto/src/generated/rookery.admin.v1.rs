@@ -714,6 +714,12 @@ pub struct CallerDetails {
     /// The responding node's release; empty before 0.5.0.
     #[prost(string, tag = "3")]
     pub version: ::prost::alloc::string::String,
+    /// The ID of the responding node's cluster; empty before 0.10.0.
+    #[prost(string, tag = "4")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The responding node's `cluster.display_name`; empty if the node has none.
+    #[prost(string, tag = "5")]
+    pub cluster_name: ::prost::alloc::string::String,
     /// The data format that the cluster writes, which determines the available features; 0 before 0.6.0.
     #[prost(uint32, tag = "250")]
     pub data_format: u32,
@@ -3318,6 +3324,10 @@ pub struct ListSessionsRequest {
     /// earlier ignore this field in gRPC, and reject it in REST.
     #[prost(string, tag = "11")]
     pub address: ::prost::alloc::string::String,
+    /// Only sessions whose client ID contains this text, in any letter case. One call examines at most 200,000 sessions,
+    /// so a page that is not the last may be short or empty. Needs release 0.10.0.
+    #[prost(string, tag = "12")]
+    pub client_id_contains: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ListSessionsRequest`.
 pub mod list_sessions_request {
@@ -3684,6 +3694,9 @@ pub struct GetRoutesResponse {
     /// The number of recipients. A shared subscription counts as one.
     #[prost(uint64, tag = "4")]
     pub total: u64,
+    /// The names of the outputs that would queue the message. An output's `when` condition may still skip the message.
+    #[prost(string, repeated, tag = "5")]
+    pub outputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for GetRoutesResponse {
     const NAME: &'static str = "GetRoutesResponse";

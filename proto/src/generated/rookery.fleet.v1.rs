@@ -2363,6 +2363,10 @@ pub struct ListDeviceSummariesRequest {
     /// not see, are omitted.
     #[prost(string, repeated, tag = "11")]
     pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Lets a term of `search` match a generated ID only if the term has at least 8 characters, because short words occur
+    /// in random IDs by chance. Needs release 0.10.0.
+    #[prost(bool, tag = "12")]
+    pub skip_short_id_matches: bool,
     /// `device`, `user` or `service`. If empty, lists all types.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
@@ -2492,6 +2496,9 @@ pub struct ListDeviceSummariesResponse {
     /// The first expression error.
     #[prost(string, tag = "7")]
     pub error: ::prost::alloc::string::String,
+    /// The number of matching devices that `count_by` did not count, because they lack the key that it reads.
+    #[prost(uint64, tag = "8")]
+    pub without_value: u64,
 }
 impl ::prost::Name for ListDeviceSummariesResponse {
     const NAME: &'static str = "ListDeviceSummariesResponse";

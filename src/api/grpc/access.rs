@@ -44,6 +44,8 @@ impl AccessService for AccessApi {
             token: Some(token(&call.caller.token)),
             mqtts_port: self.backend.operators.mqtts_port().map_or(0, u32::from),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_id: self.backend.operators.overview().cluster_id,
+            cluster_name: self.backend.operators.display_name().to_owned(),
             data_format: self.backend.catalog.data_format(),
         }))
     }

@@ -146,6 +146,7 @@ impl SessionService for SessionApi {
             address: selected_address(&request)?,
             folders: folders_from_pb(folders.as_ref()),
             client_id_prefix: SmolStr::new(&request.client_id_prefix),
+            client_id_part: request.client_id_contains.to_lowercase().into(),
             node: node.map(|id| u32::try_from(id).unwrap_or(u32::MAX)),
             is_offline: request.offline,
             ..filter(&catalog, call, &request.space_id, &request.entity_id)?

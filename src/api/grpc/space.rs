@@ -131,11 +131,14 @@ impl SpaceService for SpaceApi {
                 group: group.map(|group| group.name().to_owned()).unwrap_or_default(),
             }
         });
+        let space = publisher.space();
+        let outputs = catalog.outputs_of(&space).filter(|it| catalog.takes(&space, &it.intake, &topic));
         Ok(Response::new(pb::GetRoutesResponse {
             canonical_topic: topic.as_str().to_owned(),
             permanent: topic.is_permanent(),
             targets: targets.collect(),
             total: matches.len() as u64,
+            outputs: outputs.map(|output| output.name.to_string()).collect(),
         }))
     }
 }

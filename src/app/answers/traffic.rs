@@ -55,6 +55,7 @@ pub async fn busiest(environment: &Environment, asked: AskBusiest) -> Result<Nod
         client_id: non_empty(&request.client_id),
         address: selected_address(&request)?,
         client_id_prefix: request.client_id_prefix.as_str().into(),
+        client_id_part: request.client_id_contains.to_lowercase().into(),
         folders: folders_from_pb(asked.folders.as_ref()),
         ..SessionFilter::default()
     };

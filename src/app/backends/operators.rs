@@ -41,6 +41,7 @@ pub struct ClusterOperators {
     spaces: Arc<Spaces>,
     topics: TopicOptions,
     fenced_drop: Duration,
+    display_name: String,
     events: broadcast::Sender<ClusterEvent>,
     /// Set once the listeners are open.
     mqtts_port: OnceLock<u16>,
@@ -58,6 +59,7 @@ impl ClusterOperators {
             spaces,
             topics: topic_options(&config.limits),
             fenced_drop: config.cluster.fenced_drop,
+            display_name: config.cluster.display_name.clone(),
             events: broadcast::channel(EVENTS_BEHIND_MAX).0,
             mqtts_port: OnceLock::new(),
             own_certificates: config.security.tls.is_none().then(|| first_start::own_certificates(config)),
@@ -148,6 +150,10 @@ impl Operators for ClusterOperators {
 
     fn topic_options(&self) -> TopicOptions {
         self.topics
+    }
+
+    fn display_name(&self) -> &str {
+        &self.display_name
     }
 
     fn mqtts_port(&self) -> Option<u16> {

@@ -41,6 +41,12 @@ pub fn generate(random: &[u8; GENERATED_ID_CHARACTERS - GENERATED_ID_PREFIX.len(
     SmolStr::new(text)
 }
 
+/// Whether an ID has the form that [`generate`] produces.
+pub fn is_generated(id: &str) -> bool {
+    let random = id.strip_prefix(GENERATED_ID_PREFIX).filter(|_| id.len() == GENERATED_ID_CHARACTERS);
+    random.is_some_and(|random| random.bytes().all(|byte| ALPHABET.contains(&byte)))
+}
+
 /// Whether a character is allowed in IDs, names and label values. No allowed character is special in MQTT topics, so
 /// such a value never spans topic levels or acts as a wildcard.
 pub fn is_value_character(character: char) -> bool {

@@ -22,6 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::pending::{HandshakeSlot, PendingHandshakes};
+use super::plain_http;
 use super::proxy_header::{self, HeaderError, Proxies};
 use super::refusal;
 use super::socket::{self, SocketSettings};
@@ -121,6 +122,8 @@ pub struct ListenerSettings {
     pub is_only_v6: bool,
     /// Whether failed handshakes appear in the list of rejected clients. Default true; false for the API listener.
     pub lists_refused: bool,
+    /// If set, a TLS listener answers plain HTTP within this time, with a page that names the HTTPS address.
+    pub plain_http_timeout: Option<Duration>,
     /// While this is true the port refuses connections, which sends load balancers to another node. Default never.
     pub is_closed: watch::Receiver<bool>,
 }
@@ -137,6 +140,7 @@ impl ListenerSettings {
             proxies: Arc::default(),
             is_only_v6: false,
             lists_refused: true,
+            plain_http_timeout: None,
             is_closed: watch::channel(false).1,
         }
     }
@@ -269,8 +273,18 @@ impl Listener {
         };
         let counters = Arc::clone(&self.counters);
         let accept = Arc::clone(accept);
-        let lists_refused = self.settings.lists_refused;
-        let fresh = Fresh { stream, peer, local, permit, counters, accept, is_proxy: false, lists_refused };
+        let ListenerSettings { lists_refused, plain_http_timeout, .. } = self.settings;
+        let fresh = Fresh {
+            stream,
+            peer,
+            local,
+            permit,
+            counters,
+            accept,
+            is_proxy: false,
+            lists_refused,
+            plain_http_timeout,
+        };
         let name = self.settings.name;
         match (self.tls.clone(), slot) {
             (tls, Some(slot)) if self.settings.proxies.include(peer.ip()) => {
@@ -340,6 +354,7 @@ struct Fresh {
     /// Whether this is a load balancer's own connection, a health check: it may close at any time.
     is_proxy: bool,
     lists_refused: bool,
+    plain_http_timeout: Option<Duration>,
 }
 
 impl Fresh {
@@ -398,8 +413,15 @@ impl Fresh {
         let peer = self.peer;
         let begun = clock::monotonic();
         let mut facts = HandshakeFacts::default();
+        let mut stream = self.stream;
+        let handshake = async {
+            if let Some(limit) = self.plain_http_timeout {
+                Box::pin(plain_http::reject(&mut stream, self.local, limit)).await?;
+            }
+            tls::handshake(Socket::new(stream), &tls, &mut facts).await
+        };
         let outcome = tokio::select! {
-            outcome = tls::handshake(Socket::new(self.stream), &tls, &mut facts) => outcome,
+            outcome = handshake => outcome,
             () = slot.evicted() => Err(HandshakeError::Evicted),
         };
         let (stream, certificate) = match outcome {

@@ -4,6 +4,7 @@
 //!
 //! - [`listener`] accepts connections, [`socket`] sets their options, and [`pending`] limits unfinished handshakes.
 //! - [`proxy_header`] reads the client's address from a load balancer.
+//! - `plain_http` tells a browser that the port requires HTTPS.
 //! - [`tls`] runs the handshake. [`client_hello`] and [`transcript`] add workarounds for embedded clients, and
 //!   [`client_certificate`] checks that the client holds its key. [`server_keys`] chooses the server's certificate.
 //! - [`transport`] moves the stream to the thread that will serve it.
@@ -18,6 +19,7 @@ pub mod client_hello;
 pub mod handover;
 pub mod listener;
 pub mod pending;
+mod plain_http;
 pub mod proxy_header;
 pub mod records;
 pub mod refusal;

@@ -98,7 +98,7 @@ pub enum HandshakeError {
     /// The handshake was not finished in [`TlsSettings::handshake_timeout`].
     #[error("TLS handshake not finished within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// The client speaks MQTT without TLS.
+    /// The client speaks MQTT or HTTP without TLS.
     #[error("the client does not speak TLS")]
     NotTls,
     /// The client begins with a PROXY header and is not a configured load balancer.

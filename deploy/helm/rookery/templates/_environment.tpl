@@ -46,6 +46,11 @@ names. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__REBALANCE_RATE" (($values.rebalance).sessionsPerSecond | default 20) -}}
 {{- end -}}
 
+{{- /* Releases before 0.10.0 refuse the setting, even if it is empty. */ -}}
+{{- with $values.displayName -}}
+{{- $_ = set $own "ROOKERY_CLUSTER__DISPLAY_NAME" . -}}
+{{- end -}}
+
 {{- range $name, $value := $settings -}}
 {{- $_ = set $own $name $value -}}
 {{- $_ = unset $fields $name -}}

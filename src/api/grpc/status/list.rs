@@ -197,6 +197,7 @@ impl DeviceListing {
         Ok(DeviceSearch {
             registry,
             text: SmolStr::new(&self.request.search),
+            skips_short_id_matches: self.request.skip_short_id_matches,
             device_type: DeviceType::parse_optional(&self.request.r#type)
                 .map_err(|error| FieldViolation::new("type", error))?,
             is_online: match self.request.presence() {

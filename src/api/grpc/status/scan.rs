@@ -59,6 +59,8 @@ fn time_limit(devices: usize) -> Duration {
 /// The result for one device.
 enum ScanVerdict {
     Skipped,
+    /// The device matches the condition, but lacks a key that `count_by` reads.
+    WithoutValue,
     /// `label` is the value of `count_by`.
     Matches {
         label: Option<String>,
@@ -82,6 +84,7 @@ pub struct Scan<'a> {
     begun: Instant,
     time_max: Duration,
     counts: HashMap<String, u64>,
+    without_value: u64,
     pub errors: ScanErrors,
 }
 
@@ -102,6 +105,7 @@ impl<'a> Scan<'a> {
             begun: clock::monotonic(),
             time_max: time_limit(catalog.counts().1),
             counts: HashMap::new(),
+            without_value: 0,
             errors: ScanErrors::default(),
         })
     }
@@ -161,6 +165,7 @@ impl<'a> Scan<'a> {
                 }
                 return Ok(true);
             }
+            Ok(ScanVerdict::WithoutValue) => self.without_value += 1,
             Ok(ScanVerdict::Skipped) | Err(NoValue::MissingKey(_)) => {}
             Err(why) => {
                 if self.errors.first_message.is_empty() {
@@ -199,7 +204,8 @@ impl<'a> Scan<'a> {
         let counts =
             counts.into_iter().map(|(Reverse(devices), value)| pb::DeviceCount { value, devices }).collect();
         let ScanErrors { count: errors, first_message: error, .. } = self.errors;
-        pb::ListDeviceSummariesResponse { counts, others, errors, error, ..Default::default() }
+        let without_value = self.without_value;
+        pb::ListDeviceSummariesResponse { counts, others, without_value, errors, error, ..Default::default() }
     }
 
     fn verdict(&self, variables: &mut Variables<'_>) -> Result<ScanVerdict, NoValue> {
@@ -209,7 +215,10 @@ impl<'a> Scan<'a> {
             Some(_) => return Err(NoValue::Failed("where must be true or false".to_owned())),
         }
         let label = self.counted.as_ref().map(|counted| count_label(&variables.evaluate(counted)?));
-        Ok(ScanVerdict::Matches { label: label.transpose()? })
+        match label.transpose() {
+            Err(NoValue::MissingKey(_)) => Ok(ScanVerdict::WithoutValue),
+            label => Ok(ScanVerdict::Matches { label: label? }),
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use crate::domain::catalog::entity::{Device, Registry};
 use crate::domain::catalog::state::Catalog;
 
 use crate::domain::external_identity::device_name;
-use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::id::{self, DeviceId, RegistryId};
 use crate::domain::imported_label::replacement;
 use crate::domain::principal::Principal;
 
@@ -37,6 +37,8 @@ pub struct DeviceSearch {
     /// A value may be in double quotes, and matches the label that an import makes of exactly that text.
     /// The subject of an external identity matches the name that is derived from it.
     pub text: SmolStr,
+    /// Whether a term must have [`GENERATED_ID_PART_MIN`] characters to match a generated ID.
+    pub skips_short_id_matches: bool,
     pub device_type: Option<DeviceType>,
     /// Selects only online or only offline devices.
     pub is_online: Option<bool>,
@@ -68,6 +70,18 @@ impl DeviceSearch {
             .collect()
     }
 
+    /// Whether the lower-case text of one device matches every term.
+    fn contains_all(&self, text: &str, terms: &[Vec<String>]) -> bool {
+        let contains = |part: &String| {
+            let is_short = self.skips_short_id_matches && part.len() < GENERATED_ID_PART_MIN;
+            text.contains(part.as_str())
+                && (!is_short
+                    || around_generated_id(text)
+                        .is_none_or(|rest| rest.iter().any(|it| it.contains(part.as_str()))))
+        };
+        terms.iter().all(|term| term.iter().any(contains))
+    }
+
     /// Tests a device's type, text and presence.
     fn matcher<'a>(&'a self, catalog: &'a Catalog) -> impl FnMut(&Device) -> bool + 'a {
         let text = self.text.trim();
@@ -76,7 +90,7 @@ impl DeviceSearch {
             buffer.clear();
             append_text(&mut buffer, device);
             buffer.make_ascii_lowercase();
-            contains_all(&buffer, &terms)
+            self.contains_all(&buffer, &terms)
         };
         move |device: &Device| {
             self.device_type.is_none_or(|wanted| device.device_type == wanted)
@@ -130,6 +144,10 @@ impl DevicePosition {
     }
 }
 
+/// Five random characters follow the common prefix, so a part this long rarely matches by chance. The console builds
+/// the conditions of rollouts with the same number.
+const GENERATED_ID_PART_MIN: usize = 8;
+
 /// Terminates each name, ID and label in the search text. These values cannot contain it.
 const SEPARATOR: char = '\n';
 
@@ -139,8 +157,11 @@ fn append_text(text: &mut String, device: &Device) {
     device.labels.iter().for_each(|(key, value)| text.extend([key, "=", value, "\n"]));
 }
 
-fn contains_all(text: &str, terms: &[Vec<String>]) -> bool {
-    terms.iter().all(|term| term.iter().any(|part| text.contains(part.as_str())))
+/// The name and the labels in a device's text, if the ID between them is generated.
+fn around_generated_id(text: &str) -> Option<[&str; 2]> {
+    let (name, rest) = text.split_once(SEPARATOR)?;
+    let (id, labels) = rest.split_at(rest.find(SEPARATOR)?);
+    id::is_generated(id).then_some([name, labels])
 }
 
 /// Converts each search term to substrings, one of which a device's text must contain.
@@ -256,11 +277,14 @@ impl DeviceDirectory {
             }
         };
         let text = search.text.trim();
-        match patterns(text).split_first() {
+        let terms = patterns(text);
+        match terms.first() {
             _ if text.contains(SEPARATOR) => {}
             None => (0..self.entries.len()).filter(fits).for_each(&mut found),
-            Some((first, others)) => {
-                let has_others = |position: &usize| contains_all(self.text_of(*position), others);
+            Some(first) => {
+                // The index may have found the first term only in a generated ID.
+                let others = if search.skips_short_id_matches { &terms[..] } else { &terms[1..] };
+                let has_others = |position: &usize| search.contains_all(self.text_of(*position), others);
                 let mut positions: Vec<usize> =
                     first.iter().flat_map(|part| self.positions_of(part)).collect();
                 positions.sort_unstable();

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::page::{Page, PageRequest, PageToken};
@@ -14,6 +15,9 @@ use crate::domain::session::{Session, SessionId};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiAction, ApiToken};
 
+/// The number of sessions that one page of a search by [`SessionFilter::client_id_part`] examines.
+const SEARCHED_PER_PAGE: Threshold = Threshold::new(200_000, 8);
+
 /// Criteria for listing sessions. A session must match all criteria that are set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionFilter {
@@ -24,6 +28,8 @@ pub struct SessionFilter {
     /// The Raft ID of the session's node.
     pub node: Option<u32>,
     pub client_id_prefix: SmolStr,
+    /// Text that the client ID contains in any letter case. Must be in lower case.
+    pub client_id_part: SmolStr,
     /// The whole client ID.
     pub client_id: Option<SmolStr>,
     /// The client's address. An IPv4 address also matches its IPv4-mapped form.
@@ -51,6 +57,7 @@ impl SessionFilter {
             && self.node.is_none_or(|node| session.id.node == node)
             && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
             && session.client_id.starts_with(self.client_id_prefix.as_str())
+            && contains_in_any_case(&session.client_id, &self.client_id_part)
             && self.client_id.as_ref().is_none_or(|client_id| session.client_id == *client_id)
             && self.address.is_none_or(|wanted| {
                 session.peer.is_some_and(|it| it.to_canonical() == wanted.to_canonical())
@@ -122,7 +129,7 @@ impl Catalog {
         let is_later = |id: SessionId| after.is_none_or(|after| id > after);
         let collect = |ids: Vec<SessionId>| {
             let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
-            collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
+            self.collect_page(sessions, filter, page.size)
         };
         // The index by owner is not in the order of IDs, so each page sorts all of the owner's sessions. Above this
         // number, a scan of the table fills a page with fewer visits.
@@ -143,9 +150,33 @@ impl Catalog {
                     return Page { items: Vec::new(), next: None };
                 }
                 let sessions = table.range(first, last).filter(|session| is_later(session.id));
-                collect_page(sessions.filter(|session| filter.selects(session, self)), page.size)
+                self.collect_page(sessions, filter, page.size)
             }
         }
+    }
+
+    fn collect_page<'a>(
+        &self,
+        candidates: impl Iterator<Item = &'a Arc<Session>>,
+        filter: &SessionFilter,
+        size: usize,
+    ) -> Page<Arc<Session>> {
+        let visits_max = if filter.client_id_part.is_empty() { usize::MAX } else { SEARCHED_PER_PAGE.get() };
+        let token_after = |id: SessionId| PageToken::new(Timestamp::default(), &id.to_string());
+        let (mut items, mut last_visited) = (Vec::<Arc<Session>>::new(), None);
+        for (visits, session) in candidates.enumerate() {
+            if visits == visits_max {
+                return Page { items, next: last_visited.map(token_after) };
+            }
+            if filter.selects(session, self) {
+                if items.len() == size {
+                    return Page { next: items.last().map(|last| token_after(last.id)), items };
+                }
+                items.push(Arc::clone(session));
+            }
+            last_visited = Some(session.id);
+        }
+        Page { items, next: None }
     }
 
     /// The numbers of registries, devices and brokers that have a connection, not counting live views. Visits every
@@ -209,10 +240,11 @@ impl Catalog {
     }
 }
 
-fn collect_page<'a>(mut sessions: impl Iterator<Item = &'a Arc<Session>>, size: usize) -> Page<Arc<Session>> {
-    let items: Vec<Arc<Session>> = sessions.by_ref().take(size).cloned().collect();
-    let more = sessions.next().is_some();
-    let last = items.last().filter(|_| more);
-    let next = last.map(|session| PageToken::new(Timestamp::default(), &session.id.to_string()));
-    Page { items, next }
+/// `part` is in lower case. Allocates only for text that is not ASCII.
+fn contains_in_any_case(text: &str, part: &str) -> bool {
+    part.is_empty()
+        || match text.is_ascii() {
+            true => text.as_bytes().windows(part.len()).any(|it| it.eq_ignore_ascii_case(part.as_bytes())),
+            false => text.to_lowercase().contains(part),
+        }
 }

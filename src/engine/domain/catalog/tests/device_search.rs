@@ -156,3 +156,27 @@ fn equal_and_empty_names_are_ordered_by_id() {
     assert_eq!(ids.join(" "), "b unnamed valve d1 a d6 d3 d0 d5 d4 d2 z");
     assert_eq!(fixture.catalog.device_by_name(&RegistryId::new("r"), "b"), None);
 }
+
+/// `area` found every device whose random ID happened to contain these letters.
+#[test]
+fn a_short_term_can_skip_generated_ids() {
+    let mut fixture = Fixture::empty();
+    fixture.done(create_registry("r", ""));
+    let devices =
+        [("area7n5hut63eq735v80", "meter"), ("are00000000000000000", "area-1"), ("area-north-pump-0001", "")];
+    for (id, name) in devices {
+        let labels = Labels::parse([("k", "v")]).expect("valid");
+        fixture.done(Change::CreateDevice(CreateDevice { name: name.into(), labels, ..device(id, "r") }));
+    }
+    let totals = |text| {
+        let total = |skips_short_id_matches| {
+            find(&fixture.catalog, &DeviceSearch { skips_short_id_matches, ..search(text, 10) }).total
+        };
+        (total(false), total(true))
+    };
+    assert_eq!(totals("area"), (3, 2), "a name and a chosen ID still match");
+    assert_eq!(totals("meter 7"), (1, 0));
+    assert_eq!(totals("63eq735"), (1, 0));
+    assert_eq!(totals("63EQ735v"), (1, 1));
+    assert_eq!(totals("k=v meter"), (1, 1));
+}

@@ -477,3 +477,20 @@ fn a_token_that_may_read_messages_opens_views_and_they_end_with_it() {
     assert_eq!(left, [id(1, 5), id(1, 9)]);
     assert!(matches!(fixture.events.last(), Some(Event::SessionClosed { cause: CloseCause::Revoked, .. })));
 }
+
+/// The end of a MAC address found nothing.
+#[test]
+fn a_part_of_a_client_id_is_found_in_any_case_by_bounded_pages() {
+    let mut fixture = crowded();
+    fixture.open(id(2, 7), "b", "AA:BB:CC:0F");
+    fixture.open(id(2, 8), "b", "Насос-cc:0f");
+    let part = |text: &str| SessionFilter { client_id_part: text.into(), ..SessionFilter::default() };
+    assert_eq!(fixture.listed(&part("cc:0f")), [id(2, 7), id(2, 8)]);
+    assert_eq!(fixture.listed(&part("нас")), [id(2, 8)]);
+
+    let _thresholds = rookery_thresholds::select_on_this_thread(true);
+    let first = fixture.catalog.sessions(&part("cc:0f"), &PageRequest::first(100));
+    assert!(first.items.is_empty() && first.next.is_some());
+    let rest = fixture.catalog.sessions(&part("cc:0f"), &PageRequest { size: 100, after: first.next });
+    assert_eq!((rest.items.len(), rest.next), (2, None));
+}
