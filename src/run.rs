@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use futures::future::{OptionFuture, join};
 use rookery_cli::arguments::server::ServeArguments;
 use rookery_cli::error::Failure;
-use rookery_cli::output::terminal;
+use rookery_cli::output::{note, terminal};
 use rookery_cli::{Cli, CliCommand, next};
 use rookery_engine::domain::plain_text;
 use rookery_engine::store::{FileOwner, Release, STORAGE_DIRECTORY};
@@ -101,7 +101,7 @@ fn report(result: anyhow::Result<ExitCode>) -> ExitCode {
     match result {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("error: {}", plain_text::lines(&format!("{error:#}")));
+            note(&format!("error: {error:#}"));
             ExitCode::FAILURE
         }
     }

@@ -132,8 +132,9 @@ impl CliError {
                  admin.token and pki/ca.pem; with single sign-on, run rookery login",
             ),
             Self::NoTokenFile(_) => Some(
-                "admin.token is written only on the node that founded the cluster, unless \
-                 security.admin_token_file is set: pass that file as --token-file or ROOKERY_TOKEN_FILE",
+                "pass the admin.token of another node, or the file in security.admin_token_file, as --token-file or \
+                 ROOKERY_TOKEN_FILE. If no token is left, write a new one to a file, set security.admin_token_file to \
+                 its path, and restart the node",
             ),
             Self::LoginEnded => Some("run rookery login"),
             Self::NoAuthority => Some("set --ca-file <data-dir>/pki/ca.pem or ROOKERY_CA_FILE"),
@@ -264,14 +265,37 @@ impl Obstacle {
 
 /// Displays an error, followed by its hint on a second line.
 #[derive(Debug, Error)]
-#[error("{error}{}", .error.hint().map(|hint| format!("\nhint: {hint}")).unwrap_or_default())]
+#[error("{error}{}", self.hint().map(|hint| format!("\nhint: {hint}")).unwrap_or_default())]
 pub struct Failure {
     pub error: CliError,
+    /// The name of the context that the command has used.
+    pub context: Option<String>,
+}
+
+impl Failure {
+    /// The usual hints about connections recommend flags, which conflict with a context.
+    fn hint(&self) -> Option<String> {
+        match (&self.context, &self.error) {
+            (Some(name), CliError::NoToken | CliError::LoginEnded) => Some(format!(
+                "run `rookery login --context {name}`, or delete the context and add it with --token-file"
+            )),
+            (
+                Some(name),
+                CliError::Unreachable { .. }
+                | CliError::NoAuthority
+                | CliError::Refused { code: Code::Unauthenticated, .. },
+            ) => Some(format!(
+                "check that the server is running, and that the endpoint, CA and token in `rookery context show {name}` \
+                 belong to its cluster"
+            )),
+            _ => self.error.hint().map(str::to_owned),
+        }
+    }
 }
 
 impl From<CliError> for Failure {
     fn from(error: CliError) -> Self {
-        Self { error }
+        Self { error, context: None }
     }
 }
 

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Messages", &["mqtt", "message", "output", "session", "trace", "group", "queue"]),
     ("Fleet files", &["apply", "export", "import"]),
     ("Monitoring and troubleshooting", &["status", "top", "usage", "refused", "space"]),
-    ("Security", &["token", "login", "logout", "issuer", "authenticator", "certificate", "audit"]),
+    ("Security", &["context", "token", "login", "logout", "issuer", "authenticator", "certificate", "audit"]),
     ("Cluster administration", &["cluster", "node", "partition", "quota", "backup"]),
 ];
 
@@ -54,6 +54,7 @@ pub fn with_hint(mut error: clap::Error) -> clap::Error {
         "pub" | "publish" | "sub" | "subscribe" => "see 'rookery mqtt publish' and 'rookery mqtt subscribe'",
         "bridge" | "sink" | "webhook" => "see 'rookery output'",
         "job" | "ota" | "campaign" => "see 'rookery rollout'",
+        "whoami" | "profile" => "see 'rookery context show'",
         "shadow" => "see 'rookery twin'",
         "version" => "use 'rookery --version'",
         _ => return error,

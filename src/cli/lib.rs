@@ -3,7 +3,8 @@
 //!
 //! Reading order: [`arguments`] defines the commands, and [`commands`] implements them using the API [`client`].
 //! [`resource`] resolves names by the rules in [`name_scope`], [`output`] prints results, [`error`] defines errors and
-//! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help.
+//! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help. [`contexts`] supplies saved connection
+//! settings, and [`completion`] serves shells.
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
 //! origin of imported resources. [`rollout_file`] reads rollouts. [`recover`] works directly on a data directory.
@@ -21,7 +22,9 @@ pub mod arguments;
 mod certificate;
 pub mod client;
 mod commands;
+mod completion;
 mod confirm;
+mod contexts;
 mod durable;
 mod empty_selectors;
 mod entity;
@@ -54,6 +57,7 @@ mod tree;
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
@@ -65,6 +69,7 @@ use self::arguments::audit::AuditArguments;
 use self::arguments::backup::BackupCommand;
 use self::arguments::broker::BrokerCommand;
 use self::arguments::cluster::{ClusterCommand, NodeCommand, SessionCommand, SpaceCommand, TopArguments};
+use self::arguments::context::ContextCommand;
 use self::arguments::credential::AllCertificatesCommand;
 use self::arguments::device::DeviceCommand;
 use self::arguments::device_command::MailboxAction;
@@ -85,6 +90,7 @@ use self::arguments::twin::TwinCommand;
 use self::arguments::usage::{QuotaCommand, UsageArguments};
 use self::client::Client;
 use self::commands::{CommandContext, backup, login};
+use self::contexts::selection::{self, SettingSources};
 use self::error::{CliError, Failure};
 
 /// A self-hosted, clustered MQTT broker with a device registry and the Yandex IoT Core API
@@ -103,6 +109,11 @@ pub struct Cli {
     /// The warnings about empty selectors.
     #[arg(skip)]
     warnings: Vec<String>,
+    /// Whether the command is one of [`READ_ONLY_COMMANDS`] or [`OTHER_READING_COMMANDS`].
+    #[arg(skip)]
+    changes_nothing: bool,
+    #[arg(skip)]
+    sources: SettingSources,
 }
 
 /// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
@@ -121,6 +132,27 @@ const READ_ONLY_COMMANDS: [&str; 13] = [
     "show",
     "trace",
     "why",
+];
+
+/// The commands that change nothing in the cluster and are not in [`READ_ONLY_COMMANDS`].
+const OTHER_READING_COMMANDS: [&str; 17] = [
+    "audit",
+    "authenticator test",
+    "backup create",
+    "cluster events",
+    "cluster members",
+    "cluster status",
+    "cluster wait",
+    "export",
+    "issuer test",
+    "node rejoin",
+    "node status",
+    "output test",
+    "queue peek",
+    "refused",
+    "status",
+    "top",
+    "usage",
 ];
 
 const FIRST_STEPS: &str = "\
@@ -169,6 +201,8 @@ pub enum CliCommand {
     Operation(OperationCommand),
     #[command(subcommand, visible_alias = "tokens")]
     Token(TokenCommand),
+    #[command(subcommand, visible_alias = "contexts")]
+    Context(ContextCommand),
     Login(LoginArguments),
     /// Revoke and delete the login saved by `rookery login`
     Logout,
@@ -212,6 +246,9 @@ fish:                               rookery completion fish > ~/.config/fish/com
     Completion {
         /// Shell to generate the script for
         shell: Shell,
+        /// Print the names that complete this command line, instead of the script
+        #[arg(last = true, hide = true)]
+        words: Vec<String>,
     },
 }
 
@@ -224,11 +261,47 @@ impl Cli {
         let is_read_only = words.last().is_some_and(|word| READ_ONLY_COMMANDS.contains(word));
         let warnings =
             empty_selectors::warnings(&words.join(" "), arguments.last().copied().unwrap_or(&matches));
-        Self {
+        let mqtt = arguments.last().copied().filter(|_| words[0] == "mqtt");
+        let mut cli = Self {
             is_read_only,
             warnings,
+            changes_nothing: is_read_only || OTHER_READING_COMMANDS.contains(&words.join(" ").as_str()),
+            sources: SettingSources::of(&matches, mqtt),
             ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+        };
+        if let Err(error) = cli.apply_context() {
+            clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")).exit();
         }
+        cli
+    }
+
+    /// Commands that need no server ignore contexts, so that a damaged context cannot stop them.
+    fn apply_context(&mut self) -> Result<(), CliError> {
+        let requested = match &self.command {
+            CliCommand::Context(ContextCommand::Show { name }) => name.as_deref(),
+            CliCommand::Serve(_)
+            | CliCommand::Demo(_)
+            | CliCommand::Doctor(_)
+            | CliCommand::Ready(_)
+            | CliCommand::Import(_)
+            | CliCommand::Context(_)
+            | CliCommand::Completion { .. }
+            | CliCommand::Cluster(ClusterCommand::Recover(_))
+            | CliCommand::Backup(BackupCommand::Verify(_) | BackupCommand::Restore(_)) => return Ok(()),
+            _ => None,
+        };
+        if let Some(note) = selection::apply(&mut self.client, &self.sources, requested)? {
+            output::remark(&note);
+        }
+        let connection = match &mut self.command {
+            CliCommand::Mqtt(MqttCommand::Publish(arguments)) => &mut arguments.connection,
+            CliCommand::Mqtt(MqttCommand::Subscribe(arguments)) => &mut arguments.connection,
+            _ => return Ok(()),
+        };
+        if let Some(context) = self.client.active_context.as_ref().filter(|_| !self.sources.has_mqtt_flag()) {
+            connection.server.clone_from(&context.mqtt_address);
+        }
+        Ok(())
     }
 }
 
@@ -258,14 +331,6 @@ fn without_client_flags(whole: clap::Command) -> clap::Command {
     whole.mut_subcommand("serve", hide).mut_subcommand("demo", hide)
 }
 
-/// Generates a shell completion script.
-fn completion(shell: Shell) -> String {
-    let mut script = Vec::new();
-    // Do not use `command()`: it hides the common flags on subcommands, and they must still be completed.
-    clap_complete::generate(shell, &mut without_client_flags(Cli::command()), "rookery", &mut script);
-    String::from_utf8_lossy(&script).into_owned()
-}
-
 /// Appends a pointer to the common flags to the help of a command and its subcommands.
 fn refer_to_common_flags(command: clap::Command) -> clap::Command {
     const WHERE: &str = "Connection and output (--endpoint, --data-dir, --format ...): see rookery --help";
@@ -277,7 +342,9 @@ fn refer_to_common_flags(command: clap::Command) -> clap::Command {
 }
 
 /// The [`ClientArguments`] that do not apply to `serve` and `demo`, as clap ID and long name.
-const CLIENT_FLAGS: [(&str, &str); 9] = [
+const CLIENT_FLAGS: [(&str, &str); 11] = [
+    ("context", "context"),
+    ("yes", "yes"),
     ("endpoint", "endpoint"),
     ("token_file", "token-file"),
     ("ca_file", "ca-file"),
@@ -296,11 +363,14 @@ const CLIENT_FLAGS: [(&str, &str); 9] = [
 /// [`Failure`], which also says what to try next.
 pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, Failure>> {
     Box::pin(async move {
-        if let CliCommand::Apply(arguments) = &cli.command {
-            return Ok(session(cli, formats)?.apply(arguments).await?);
-        }
-        perform(cli, formats).await?;
-        Ok(ExitCode::SUCCESS)
+        let context = cli.client.active_context.as_ref().map(|context| context.name.clone());
+        let outcome = async {
+            match &cli.command {
+                CliCommand::Apply(arguments) => session(cli, formats)?.apply(arguments).await,
+                _ => perform(cli, formats).await.map(|()| ExitCode::SUCCESS),
+            }
+        };
+        outcome.await.map_err(|error| Failure { error, context })
     })
 }
 
@@ -310,7 +380,11 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
         CliCommand::Ready(arguments) => ready::run(arguments).await,
         CliCommand::Import(command) => import::run(command, &cli.client),
-        CliCommand::Completion { shell } => output::write(&completion(*shell)),
+        CliCommand::Completion { shell, words } if words.is_empty() => {
+            output::write(&completion::script(*shell))
+        }
+        CliCommand::Completion { words, .. } => completion::print_names(words).await,
+        CliCommand::Context(command) => commands::context::run(command, &cli.client, &cli.sources).await,
         CliCommand::Mqtt(MqttCommand::Publish(arguments)) => mqtt::publish::run(&cli.client, arguments).await,
         CliCommand::Mqtt(MqttCommand::Subscribe(arguments)) => {
             mqtt::subscribe::run(&cli.client, arguments).await
@@ -395,6 +469,8 @@ fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     client.guard.is_change =
         !cli.is_read_only && !matches!(cli.command, CliCommand::Output(OutputCommand::Test(_)));
     client.guard.is_strict = arguments.strict_folder;
+    client.guard.always_describes = arguments.is_protected() && !arguments.yes;
+    client.unchecked_data_dir = arguments.data_dir.clone().filter(|_| !cli.changes_nothing);
     if !matches!(cli.command, CliCommand::Node(_) | CliCommand::Cluster(_) | CliCommand::Backup(_)) {
         client.check_empty_folder()?;
     }

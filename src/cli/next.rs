@@ -94,6 +94,11 @@ pub fn after_create(
 
 /// The connection flags that a suggested command must repeat because they are not in the environment.
 fn settings(arguments: &ClientArguments) -> String {
+    if let Some(context) = &arguments.active_context {
+        let flag = context.is_from_flag.then(|| format!(" --context {}", context.name));
+        let folder = arguments.folder_id.as_ref().map(|id| format!(" --folder-id {}", quoted(id)));
+        return flag.into_iter().chain(folder).collect();
+    }
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let given = [
         ("--endpoint", "ROOKERY_ENDPOINT", arguments.endpoint.clone()),
@@ -116,7 +121,7 @@ fn mqtt_server(arguments: &ClientArguments) -> String {
     let endpoint = arguments.endpoint.as_deref().unwrap_or(USUAL_API);
     let host = hosts(endpoint).next().unwrap_or_default();
     let is_here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let is_known = std::env::var_os("ROOKERY_MQTT_ADDRESS").is_some();
+    let is_known = arguments.active_context.is_some() || std::env::var_os("ROOKERY_MQTT_ADDRESS").is_some();
     match host.parse::<IpAddr>() {
         _ if is_here || is_known || host.is_empty() => String::new(),
         Ok(IpAddr::V6(address)) => format!(" --server '[{address}]:8883'"),

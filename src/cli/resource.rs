@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::arguments::target::Reference;
 use super::client::Client;
-use super::client::affected::{is_interactive, title};
+use super::client::affected::title;
 use super::error::CliError;
 use super::name_scope::{LookupScope, choose, is_generated_id};
 use super::output::remark;
@@ -137,9 +137,9 @@ impl Client {
         }
     }
 
-    /// The name, ID and folder of a resource, for a prompt or a result. Calls the server only on a terminal.
+    /// The name, ID and folder of a resource, for a prompt or a result. Calls the server only if a user sees the text.
     pub(crate) async fn describe(&mut self, kinds: &[&ResourceKind], id: &str) -> Result<String, CliError> {
-        let found = if is_interactive() { self.resolve_id(kinds, id).await? } else { None };
+        let found = if self.guard.describes() { self.resolve_id(kinds, id).await? } else { None };
         let Some(found) = found else { return Ok(format!("{} {id:?}", noun_of(kinds))) };
         let text = format!("{} in folder {:?}", title(&found), found.folder_id);
         Ok(match self.selected_instead_of(&found.folder_id).await? {
@@ -148,7 +148,8 @@ impl Client {
         })
     }
 
-    async fn resolve_id(
+    /// The name and folder of the resource with this ID, if the token may read it.
+    pub(crate) async fn resolve_id(
         &mut self,
         kinds: &[&ResourceKind],
         id: &str,

@@ -82,7 +82,7 @@ fn common_flags_are_explained_once_and_work_everywhere() {
 #[test]
 fn shells_complete_commands_and_common_flags() {
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-        let script = completion(shell);
+        let script = completion::script(shell);
         for word in ["list-device-topic-aliases", "transfer-leader", "endpoint"] {
             assert!(script.contains(word), "{shell}: {word}");
         }

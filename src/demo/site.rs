@@ -72,6 +72,9 @@ impl DemoSite {
 
     fn arguments(&self, node: usize) -> ClientArguments {
         ClientArguments {
+            context: None,
+            active_context: None,
+            yes: false,
             endpoint: Some(self.nodes[node].api.to_string()),
             token_file: None,
             ca_file: None,

@@ -219,3 +219,12 @@ fn without_a_majority_nobody_is_online_and_the_next_step_is_named() {
     assert!(sessions.contains("has not served since"), "{sessions}");
     assert!(ops::metric(&cluster.node(0), "rookery_fenced_since_timestamp_seconds") > Some(0.0));
 }
+
+/// `rookery status 2>&1 | true` panicked, and exited with 101.
+#[test]
+fn an_error_written_to_a_closed_pipe_keeps_its_exit_code() {
+    let (reader, writer) = std::io::pipe().expect("a pipe can be created");
+    drop(reader);
+    let status = crate::Folder::new().command(&["device", "get", "missing"]).stderr(writer).status();
+    assert_eq!(status.expect("the program starts").code(), Some(1));
+}

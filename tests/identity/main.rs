@@ -18,7 +18,7 @@ cases!(resources {
 
 // Single sign-on.
 cases!(console_login { through_a_load_balancer });
-cases!(login { device_flow, roles_and_audit, reader_role, issuer_changes, expiry });
+cases!(login { device_flow, in_a_context, roles_and_audit, reader_role, issuer_changes, expiry });
 cases!(login_refusals { invalid_responses, invalid_id_tokens, unhealthy_issuer });
 
 // Authentication of MQTT clients.

@@ -16,6 +16,8 @@ HARMLESS = {
     "certificate": "list",
     "cluster": "events members promote rebalance set-lease status transfer-leader wait",
     "command": "get list",
+    # A context holds only addresses, paths, and a login that `rookery login` renews.
+    "context": "add delete list show use",
     "device": "create enable find get list logs rights why",
     "device certificate": "list",
     "device password": "add list",
@@ -100,6 +102,12 @@ RESOURCES = {
 PROMPTING = {"queue remove", "queue purge", "output dead delete"} | {
     f"{parent} delete"
     for parent in ("session", "message", "output", "issuer", "authenticator", "device", "broker", "registry")
+}
+
+# The rows of RESOURCES that a protected context refuses without `--yes`. The other rows change only one thing.
+FAR_REACHING = (PROMPTING - {"queue remove", "device delete"}) | {
+    *("rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
+    *(f"{kind} {verb}" for kind in ("registry", "broker") for verb in ("update", "certificate delete", "password delete")),
 }
 
 # Commands that write or delete local files. Commands that share the code for that share a function.

@@ -6,6 +6,15 @@ cases!(commands { all_are_classified, resources, files, membership });
 
 cases!(selectors { other_folder, identities_in_a_fleet_file, empty_values, wildcards_in_rules });
 
+cases!(contexts { selection, every_selection, management, mqtt_address, completion });
+
+cases!(protection {
+    far_reaching_changes,
+    prompts_name_the_cluster,
+    foreign_data_directory,
+    folders_in_tables
+});
+
 cases!(scripts {
     secrets_from_pipes,
     rejoin_with_the_clusters_endpoint,

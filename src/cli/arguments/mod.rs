@@ -7,7 +7,7 @@
 //! `--encoding`. Then one file per command group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
 //! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
 //! [`usage`] also has the quotas of folders, and [`rollout`] has `--where` for bulk changes.
-//! [`identity`] has issuers and authenticators, and [`trace`] has client traces.
+//! [`identity`] has issuers and authenticators, [`trace`] has client traces, and [`context`] has saved connections.
 
 pub mod admin;
 pub mod audit;
@@ -15,6 +15,7 @@ pub mod authority;
 pub mod backup;
 pub mod broker;
 pub mod cluster;
+pub mod context;
 pub mod credential;
 pub mod device;
 pub mod device_command;
@@ -44,10 +45,20 @@ use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use rookery_engine::input::host::hosts;
 
+use self::context::ActiveContext;
+
 /// API connection and output options, accepted by every command.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection and output")]
 pub struct ClientArguments {
+    /// Saved context to use; see `rookery context`. The flag overrides the variables for the endpoint, token and CA
+    #[arg(long, global = true, env = "ROOKERY_CONTEXT", value_name = "NAME", hide_env_values = true)]
+    pub context: Option<String>,
+
+    /// The context that has supplied the connection settings, if any.
+    #[arg(skip)]
+    pub active_context: Option<ActiveContext>,
+
     /// Address of the server's API [default: 127.0.0.1:8443]; `http://HOST:PORT` for one without TLS
     #[arg(long, global = true, env = "ROOKERY_ENDPOINT", value_name = "HOST:PORT", hide_env_values = true)]
     pub endpoint: Option<String>,
@@ -90,12 +101,21 @@ pub struct ClientArguments {
     /// Allow stale reads, even from a node that has lost contact with its cluster
     #[arg(long, global = true)]
     pub stale: bool,
+
+    /// Skip confirmation prompts. Without a terminal, a protected context needs this for far-reaching changes
+    #[arg(long, short = 'y', global = true)]
+    pub yes: bool,
 }
 
 impl ClientArguments {
     /// Whether the user specified a token source, which takes precedence over a saved login.
     pub fn selects_token(&self) -> bool {
         self.token_file.is_some() || self.data_dir.is_some()
+    }
+
+    /// Whether a protected context is in use.
+    pub fn is_protected(&self) -> bool {
+        self.active_context.as_ref().is_some_and(|context| context.is_protected)
     }
 
     /// The host in `--tls-name`, which may have been copied with a port or a scheme.

@@ -18,6 +18,8 @@ pub(crate) struct FolderGuard {
     pub is_change: bool,
     /// Whether the user passed `--strict-folder`.
     pub is_strict: bool,
+    /// Whether a protected context needs descriptions of resources even without a terminal.
+    pub always_describes: bool,
     /// The resources that the command has resolved, by ID.
     pub resolved: HashMap<String, ResourceMatch>,
     /// The subjects of earlier warnings, because a command may resolve a reference several times.
@@ -27,6 +29,11 @@ pub(crate) struct FolderGuard {
 impl FolderGuard {
     pub fn remember(&mut self, matches: &[ResourceMatch]) {
         self.resolved.extend(matches.iter().map(|found| (found.id.clone(), found.clone())));
+    }
+
+    /// Whether a user will see the names and folders of the resources that a change affects.
+    pub fn describes(&self) -> bool {
+        self.always_describes || terminal::can_answer() || terminal::is_watched()
     }
 
     /// Ignores the server's refusal of a lookup that only a message needs, so that the change itself is still tried.
@@ -83,11 +90,6 @@ impl Client {
         let is_selected = spellings.iter().any(|spelling| spelling == folder);
         Ok(spellings.into_iter().next().filter(|_| !is_selected))
     }
-}
-
-/// Whether a user sees prompts or results on a terminal.
-pub(crate) fn is_interactive() -> bool {
-    terminal::can_answer() || terminal::is_watched()
 }
 
 /// Formats a resource for a message: `device "pump-1" (ID are1)`.

@@ -70,7 +70,8 @@ impl Client {
         Ok(Some(self.call_access::<pb::ListResourcesResponse>("ListResources", request).await?.resources))
     }
 
-    async fn caller(&mut self) -> Result<&pb::CallerDetails, CliError> {
+    /// The token's roles, and the server's release and cluster.
+    pub(crate) async fn caller(&mut self) -> Result<&pb::CallerDetails, CliError> {
         if self.caller.is_none() {
             let caller = match self.call_access("GetCaller", json!({})).await {
                 Err(error) if is_unknown_method(&error) => pb::CallerDetails::default(),

@@ -7,8 +7,10 @@
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
 //! [`saved_login`] stores the result of `rookery login`, and [`folder`] selects the folder of a command.
 //! [`features`] asks what the cluster supports. [`affected`] detects changes outside the selected folder.
+//! [`cluster`] identifies the cluster at the endpoint.
 
 pub(crate) mod affected;
+mod cluster;
 pub mod codec;
 mod features;
 mod fleet;
@@ -32,7 +34,7 @@ use rookery_proto::rookery::admin::v1::CallerDetails;
 use serde_json::Value as Json;
 use serde_path_to_error::Track;
 use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::http::uri::{PathAndQuery, Uri};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
@@ -43,13 +45,14 @@ use self::codec::DynamicCodec;
 use self::tls::TlsConnection;
 use self::trust::{ServerTrust, TrustedFiles};
 use super::arguments::ClientArguments;
+use super::arguments::context::ActiveContext;
 use super::arguments::target::NameSearch;
 use super::error::{CliError, Obstacle, innermost};
 use super::output::table::seconds;
 use super::output::{note, remark};
 
 /// The default address of the API.
-const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
+pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:8443";
 
 /// `h2` closes a connection whose unread small frames exceed a share of this window, as when a pager holds up a stream
 /// of responses. The stream window still limits the unread data.
@@ -78,6 +81,9 @@ pub struct Client {
     /// `None` for an API without TLS.
     tls: Option<TlsConnection>,
     address: String,
+    context: Option<ActiveContext>,
+    /// A data directory to compare with the server's cluster, once the first connection is open.
+    pub(crate) unchecked_data_dir: Option<PathBuf>,
     /// Whether a CA file for the server's certificate was given or found.
     has_authority: bool,
     token: MetadataValue<Ascii>,
@@ -134,6 +140,8 @@ impl Client {
             endpoint,
             tls,
             address,
+            context: arguments.active_context.clone(),
+            unchecked_data_dir: None,
             has_authority: TrustedFiles::find(arguments).ca_file.is_some(),
             token: MetadataValue::from_static(""),
             missing_token_file: None,
@@ -156,7 +164,7 @@ impl Client {
 
     /// The file for this endpoint's login; `None` if the user has no home directory.
     pub fn login_file(&self) -> Option<PathBuf> {
-        saved_login::path(&self.address)
+        saved_login::path(&self.address, self.context.as_ref())
     }
 
     /// Authenticates further calls with this endpoint's saved login. Returns whether there is one.
@@ -335,6 +343,9 @@ impl Client {
         };
         let channel = channel.map_err(|error| self.unreachable(&error))?;
         self.channel = Some(channel.clone());
+        if let Some(directory) = self.unchecked_data_dir.take() {
+            Box::pin(self.check_data_dir(&directory)).await;
+        }
         Ok(channel)
     }
 
@@ -394,6 +405,22 @@ fn idempotency_key() -> MetadataValue<Ascii> {
     MetadataValue::try_from(format!("{random:032x}")).expect("hex digits are valid metadata")
 }
 
+/// Checks the syntax of an endpoint.
+pub(crate) fn check_endpoint(address: &str) -> Result<(), CliError> {
+    let (scheme, authority) = address.split_once("://").unwrap_or(("https", address));
+    let uri = format!("http://{authority}").parse::<Uri>().ok();
+    let has_valid_port =
+        |uri: &Uri| uri.authority().is_some_and(|it| it.port_u16().is_some() || it.as_str() == it.host());
+    match uri.filter(|uri| matches!(scheme, "http" | "https") && has_valid_port(uri)) {
+        Some(_) => Ok(()),
+        None => Err(CliError::Argument {
+            flag: "--endpoint",
+            rule: "must be HOST:PORT".to_owned(),
+            value: address.to_owned(),
+        }),
+    }
+}
+
 fn endpoint(
     arguments: &ClientArguments,
     address: &str,
@@ -418,15 +445,22 @@ fn endpoint(
 }
 
 /// Finds the data directory: `--data-dir`, or without `--token-file`, the default of `serve` and then the local
-/// service's. The service's is skipped with `--endpoint`, so that its token never goes to another machine.
+/// service's. The service's is skipped with `--endpoint`, so that its token never goes to another machine. A context
+/// uses only its own directory.
 fn data_dir(arguments: &ClientArguments) -> Option<PathBuf> {
     let known = || {
         let service = arguments.endpoint.is_none().then_some(SERVICE_DATA_DIR);
         let directories = [Some(DEFAULT_DATA_DIR), service].into_iter().flatten().map(PathBuf::from);
         let mut directories = directories.filter(|directory| directory.join("admin.token").is_file());
-        arguments.token_file.is_none().then(|| directories.next()).flatten()
+        let is_searched = arguments.token_file.is_none() && arguments.active_context.is_none();
+        is_searched.then(|| directories.next()).flatten()
     };
     arguments.data_dir.clone().or_else(known)
+}
+
+/// Whether a command without connection settings finds the token or the CA of a node on this machine.
+pub(crate) fn finds_local_node(arguments: &ClientArguments) -> bool {
+    TrustedFiles::find(arguments).ca_file.is_some()
 }
 
 /// The CA and token files that a client needs and that do not exist, for example because the node is still starting.
@@ -436,10 +470,9 @@ pub(crate) fn missing_files(arguments: &ClientArguments, client: Option<&Client>
         return client.missing_token_file.iter().cloned().collect();
     }
     let in_data_dir = || data_dir(arguments).unwrap_or_else(|| DEFAULT_DATA_DIR.into()).join("admin.token");
-    let needed = TrustedFiles::find(arguments)
-        .ca_file
-        .into_iter()
-        .chain([arguments.token_file.clone().unwrap_or_else(in_data_dir)]);
+    let needs_token = arguments.active_context.is_none() || arguments.selects_token();
+    let token = needs_token.then(|| arguments.token_file.clone().unwrap_or_else(in_data_dir));
+    let needed = TrustedFiles::find(arguments).ca_file.into_iter().chain(token);
     needed.filter(|path| matches!(path.try_exists(), Ok(false))).collect()
 }
 

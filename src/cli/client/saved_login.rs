@@ -1,4 +1,5 @@
 //! Where `rookery login` keeps its token. Each endpoint has its own file, so a login is never sent to another server.
+//! A context keeps its login in its own directory, because two forwarded ports can have the same address.
 
 use std::fs::DirBuilder;
 use std::io::{self, Write as _};
@@ -9,14 +10,30 @@ use rookery_engine::domain::hex;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
+use crate::arguments::context::ActiveContext;
 use crate::durable::sync_parent;
 
-/// The token file for an endpoint; `None` if the user has no home directory.
-pub(super) fn path(endpoint: &str) -> Option<PathBuf> {
+/// The directory of the CLI's own files; `None` if the user has no home directory.
+pub(crate) fn configuration_directory() -> Option<PathBuf> {
     let directory =
         |variable| std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
     let configuration = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")))?;
-    Some(configuration.join("rookery/logins").join(file_name(endpoint)))
+    Some(configuration.join("rookery"))
+}
+
+/// The token file for an endpoint. The file name depends on the endpoint even in a context, whose file may be edited.
+pub(super) fn path(endpoint: &str, context: Option<&ActiveContext>) -> Option<PathBuf> {
+    let directory = match context {
+        Some(context) => context.directory.clone(),
+        None => configuration_directory()?.join("logins"),
+    };
+    Some(directory.join(file_name(endpoint)))
+}
+
+/// Whether a file has a name that [`path`] returns.
+pub(crate) fn is_login(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".token"));
+    name.is_some_and(|hash| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn file_name(endpoint: &str) -> String {

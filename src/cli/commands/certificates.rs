@@ -61,7 +61,7 @@ impl CommandContext {
             }
             rows.push(row);
         }
-        self.print_rows(COLUMNS_OF_ALL, rows)?;
+        self.print_with_folders(COLUMNS_OF_ALL, rows, "space_id").await?;
         if more {
             note_more(limit.limit);
         }

@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::generated_certificate::GeneratedCertificate;
 use crate::output::value::{Spelling, Value};
 use crate::output::{print_message, print_object, remark};
-use crate::resource::{ResourceKind, id_in};
+use crate::resource::{DEVICE, ResourceKind, id_in};
 use crate::secret::{self, RequestPassword};
 use crate::{certificate, next, pairs};
 
@@ -111,11 +111,15 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         let references = arguments.resources.targets.references();
         let ids = self.ids_of(kind, &references).await?;
+        match kind.word == DEVICE.word {
+            true => self.approve_for_devices("permanently delete", &ids).await?,
+            false => self.approve_for_spaces("permanently delete", &ids).await?,
+        }
         let mut targets = Vec::new();
         for id in &ids {
             targets.push(self.client.describe(&[kind], id).await?);
         }
-        arguments.confirmed.ask(&format!("Permanently delete {}?", targets.join("; ")))?;
+        self.confirm(arguments.confirmed, &format!("Permanently delete {}?", targets.join("; "))).await?;
         self.change_ids(kind, "Delete", ids, arguments.resources.wait.no_wait).await?;
         targets.iter().for_each(|target| remark(&format!("deleted {target}")));
         Ok(())
@@ -129,6 +133,9 @@ impl CommandContext {
         arguments: &TargetsAndWait,
     ) -> Result<(), CliError> {
         let ids = self.ids_of(kind, &arguments.targets.references()).await?;
+        if method == "Disable" {
+            self.approve_for_spaces("disconnect all clients and disable", &ids).await?;
+        }
         self.change_ids(kind, method, ids, arguments.wait.no_wait).await
     }
 
@@ -201,6 +208,9 @@ impl CommandContext {
         let mut certificates = Vec::new();
         for path in &credentials.certificate_files {
             certificates.push(json!({ "certificate_data": certificate::read_client(path)? }));
+        }
+        if credentials.password.read_password {
+            self.name_cluster().await;
         }
         let password = secret::obtain(&credentials.password)?;
         if let Some(password) = &password {
@@ -410,11 +420,11 @@ mod tests {
         let set = Entries::set("topic_aliases", [("a.b/`c".to_owned(), "$devices/{id}".to_owned())].into());
         let changes =
             Changes { entries: vec![set, Entries::remove("labels", &["x".into()])], ..Changes::default() };
-        let request = changes.request(&crate::resource::DEVICE, "are1");
+        let request = changes.request(&DEVICE, "are1");
         assert_eq!(request["update_mask"], json!(["topic_aliases.`a.b/``c`", "labels.`x`"]));
         assert_eq!(request["topic_aliases"], json!({ "a.b/`c": "$devices/{id}" }));
         let present = json!({ "labels": { "x": "1", "y": "2" } });
-        let whole = changes.with_whole_fields(&present).request(&crate::resource::DEVICE, "are1");
+        let whole = changes.with_whole_fields(&present).request(&DEVICE, "are1");
         assert_eq!(
             (&whole["labels"], &whole["update_mask"]),
             (&json!({ "y": "2" }), &json!(["labels", "topic_aliases"]))

@@ -138,6 +138,7 @@ impl CommandContext {
             NodeCommand::Drain { node, rate, no_wait, timeout } => {
                 let wait = (!no_wait).then(|| Duration::from_secs(*timeout));
                 let selector = NodeSelector::argument(name(node));
+                self.approve_for_nodes("disconnect all clients of", &[name(node).to_owned()]).await?;
                 let mut answer = self.drain(selector, *rate, None).await?;
                 if wait.is_some() && sessions_left(&answer) > 0 {
                     note("the drain continues if you interrupt this command; `rookery node undrain` ends it");

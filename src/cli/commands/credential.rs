@@ -13,7 +13,7 @@ use crate::generated_certificate::GeneratedCertificate;
 use crate::output::table::{CREATED_AT, ID};
 use crate::output::value::{Spelling, Value};
 use crate::output::{note, print_message, print_object, terminal};
-use crate::resource::{BROKER, ResourceKind};
+use crate::resource::{BROKER, DEVICE, ResourceKind};
 use crate::secret;
 
 /// Warns users who add a CA as a client certificate and expect the devices that it signed to connect.
@@ -67,6 +67,9 @@ impl CommandContext {
             }
             CertificateCommand::Delete { owner, fingerprint, wait } => {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
+                if kind.word != DEVICE.word {
+                    self.approve_revocation("certificate", &id).await?;
+                }
                 // With colons, the fingerprint would exceed the API's length limit.
                 let fingerprint = fingerprint.replace(':', "").to_ascii_lowercase();
                 let was_in_use = self.is_only_used_certificate(&id, &fingerprint).await;
@@ -93,6 +96,9 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         match command {
             PasswordCommand::Add { owner, source, wait } => {
+                if source.password.is_none() && !source.generate_password {
+                    self.name_cluster().await;
+                }
                 let password = match secret::obtain(source)? {
                     Some(password) => password,
                     None => {
@@ -111,6 +117,9 @@ impl CommandContext {
             }
             PasswordCommand::Delete { owner, password_id, wait } => {
                 let id = kind.id_of(&mut self.client, &owner.reference()).await?;
+                if kind.word != DEVICE.word {
+                    self.approve_revocation("password", &id).await?;
+                }
                 let request = json!({ kind.id_field: id, "password_id": password_id });
                 let result =
                     self.client.change(kind.service, "DeletePassword", request, wait.no_wait).await?;

@@ -74,7 +74,9 @@ impl CommandContext {
 
     async fn set_access(&mut self, method: &str, targets: &Targets) -> Result<(), CliError> {
         let mut answers = Vec::new();
-        for id in self.ids_of(&DEVICE, &targets.references()).await? {
+        let ids = self.ids_of(&DEVICE, &targets.references()).await?;
+        self.approve_for_devices(if method == "DisableDevice" { "disable" } else { "enable" }, &ids).await?;
+        for id in ids {
             let answer = self.client.call(CREDENTIALS, method, DEVICE.by_id(&id)).await?;
             answers.push(Value::facts(&answer, self.format.spelling())?);
         }

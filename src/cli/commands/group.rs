@@ -61,7 +61,7 @@ impl CommandContext {
                     Ok(())
                 });
                 let (groups, more) = pages.take(&mut self.client, limit.limit, PAGE_MAX).await?;
-                self.print_flattened(GROUP_COLUMNS, &groups)?;
+                self.print_flattened(GROUP_COLUMNS, &groups).await?;
                 if more {
                     note_more(limit.limit);
                 }

@@ -18,7 +18,6 @@ use super::CommandContext;
 use crate::arguments::Format;
 use crate::arguments::identity::{AdmittedDevices, AuthenticatorCommand, IssuerCommand};
 use crate::arguments::target::OwnerArguments as _;
-use crate::client::affected::is_interactive;
 use crate::entity::SPACES;
 use crate::error::CliError;
 use crate::output::table::{Column, NAME};
@@ -71,7 +70,8 @@ impl CommandContext {
                     request["jwks"] = jwks_from_file(path).map_err(CliError::reading(path))?;
                 }
                 if let Some(path) = shared_secret_file {
-                    request["shared_secret"] = json!({ "value": *read_secret(path, "Shared secret: ")? });
+                    request["shared_secret"] =
+                        json!({ "value": *self.read_secret(path, "Shared secret: ").await? });
                     request["allow_short_secret"] = json!(allow_short_secret);
                     self.client.require_feature(Feature::SHARED_SECRETS).await?;
                 }
@@ -98,13 +98,18 @@ impl CommandContext {
                 print_message(self.format, &self.client.call(ISSUERS, "Get", json!({ "name": name })).await?)
             }
             IssuerCommand::Test { name, jwt_file } => {
-                let jwt = jwt_file.as_deref().map(|path| read_secret(path, "JWT: ")).transpose()?;
-                self.test_identity(ISSUERS, json!({ "name": name, "jwt": *jwt.unwrap_or_default() })).await
+                let jwt = match jwt_file {
+                    Some(path) => self.read_secret(path, "JWT: ").await?,
+                    None => Zeroizing::default(),
+                };
+                self.test_identity(ISSUERS, json!({ "name": name, "jwt": *jwt })).await
             }
             IssuerCommand::Delete { name, confirmed } => {
                 let target = self.affected_identity(ISSUERS, name).await?;
-                confirmed
-                    .ask(&format!("Delete issuer {target}, close its connections and end its logins?"))?;
+                self.approve(&format!("delete issuer {target}, close its connections and end its logins"))
+                    .await?;
+                let question = format!("Delete issuer {target}, close its connections and end its logins?");
+                self.confirm(*confirmed, &question).await?;
                 self.client.call(ISSUERS, "Delete", json!({ "name": name })).await.map(drop)
             }
         }
@@ -127,7 +132,7 @@ impl CommandContext {
                 request["username_prefix"] = json!(username_prefix.as_deref().unwrap_or_default());
                 if let Some(path) = authorization_file {
                     request["headers"]["Authorization"] =
-                        json!({ "value": *read_secret(path, "Authorization: ")? });
+                        json!({ "value": *self.read_secret(path, "Authorization: ").await? });
                 }
                 if *no_tls {
                     request["tls"] = json!(false);
@@ -150,7 +155,7 @@ impl CommandContext {
                 let mut request = json!({ "name": name });
                 if let Some(username) = username {
                     let path = password_file.as_deref().unwrap_or(Path::new(STANDARD_INPUT));
-                    request["password"] = json!(*read_secret(path, "Password: ")?);
+                    request["password"] = json!(*self.read_secret(path, "Password: ").await?);
                     request["username"] = json!(username);
                     request["client_id"] = json!(client_id.as_ref().unwrap_or(username));
                 }
@@ -158,7 +163,12 @@ impl CommandContext {
             }
             AuthenticatorCommand::Delete { name, confirmed } => {
                 let target = self.affected_identity(AUTHENTICATORS, name).await?;
-                confirmed.ask(&format!("Delete authenticator {target}, and close its connections?"))?;
+                self.approve(&format!("delete authenticator {target}, and close its connections")).await?;
+                self.confirm(
+                    *confirmed,
+                    &format!("Delete authenticator {target}, and close its connections?"),
+                )
+                .await?;
                 self.client.call(AUTHENTICATORS, "Delete", json!({ "name": name })).await.map(drop)
             }
         }
@@ -172,7 +182,7 @@ impl CommandContext {
         name: &str,
     ) -> Result<String, CliError> {
         let is_guarded = self.client.guards_folder();
-        let found = match is_guarded || is_interactive() {
+        let found = match is_guarded || self.client.guard.describes() {
             true => self.client.call(service, "Get", json!({ "name": name })).await.map(Some),
             false => Ok(None),
         };
@@ -242,20 +252,23 @@ impl CommandContext {
             None => Ok(()),
         }
     }
-}
 
-/// Reads a file, or a line of standard input for `-`. An empty value is an error, or a test would silently skip it.
-fn read_secret(path: &Path, prompt: &str) -> Result<Zeroizing<String>, CliError> {
-    let (source, value) = match path == Path::new(STANDARD_INPUT) {
-        true if stdin().is_terminal() => (Path::new("standard input"), Ok(secret::read(prompt, false)?)),
-        true => (Path::new("standard input"), text::first_line(stdin().lock())),
-        false => (path, file::text(path)),
-    };
-    let value = value.and_then(|value| match value.trim() {
-        "" => Err(file::invalid("is empty")),
-        _ => Ok(Zeroizing::new(value.trim_end_matches(['\r', '\n']).to_owned())),
-    });
-    value.map_err(CliError::reading(source))
+    /// Reads a file, or a line of standard input for `-`. An empty value is an error, or a test would silently skip it.
+    async fn read_secret(&mut self, path: &Path, prompt: &str) -> Result<Zeroizing<String>, CliError> {
+        let (source, value) = match path == Path::new(STANDARD_INPUT) {
+            true if stdin().is_terminal() => {
+                self.name_cluster().await;
+                (Path::new("standard input"), Ok(secret::read(prompt, false)?))
+            }
+            true => (Path::new("standard input"), text::first_line(stdin().lock())),
+            false => (path, file::text(path)),
+        };
+        let value = value.and_then(|value| match value.trim() {
+            "" => Err(file::invalid("is empty")),
+            _ => Ok(Zeroizing::new(value.trim_end_matches(['\r', '\n']).to_owned())),
+        });
+        value.map_err(CliError::reading(source))
+    }
 }
 
 fn issuer_row(issuer: &DynamicMessage) -> Result<Value, CliError> {

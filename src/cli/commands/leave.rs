@@ -60,10 +60,12 @@ impl CommandContext {
         // Only the hook retries this call. An interactive user should see a wrong endpoint immediately.
         let node = &self.endpoint_node().await?;
         let owner = self.check_directory(leave, node).await.ok();
-        leave.confirmed.ask(&format!(
+        self.approve_for_nodes("drain and permanently remove", std::slice::from_ref(&node.name)).await?;
+        let question = format!(
             "{node} will leave its cluster permanently, and its clients will have to reconnect to other nodes. \
              Continue?"
-        ))?;
+        );
+        self.confirm(leave.confirmed, &question).await?;
         let details = self.wait_until_removable(node, leave, begun).await?;
         if !details.removed {
             let changes = self.announce_changes(node, details.draining).await?;

@@ -23,7 +23,7 @@ const LOGIN_SERVICE: &str = "rookery.admin.v1.LoginService";
 /// How much the polling interval grows when the issuer or the node asks for it (RFC 8628, section 3.5).
 const SLOW_DOWN: Duration = Duration::from_secs(5);
 
-/// Logs in and saves the token for this endpoint.
+/// Logs in and saves the token for this context or endpoint.
 pub async fn log_in(connection: &ClientArguments, arguments: &LoginArguments) -> Result<(), CliError> {
     let mut client = Client::anonymous(connection)?;
     let no_home = || CliError::NotDone("cannot save a login: set HOME or XDG_CONFIG_HOME".to_owned());
@@ -82,6 +82,12 @@ async fn wait_for_approval(
 
 /// Warns if the next command would not use the login.
 fn explain_use(connection: &ClientArguments) {
+    if let Some(context) = &connection.active_context {
+        if connection.selects_token() {
+            note(&format!("note: the token of context {:?} takes precedence over this login", context.name));
+        }
+        return;
+    }
     if connection.selects_token() {
         note("note: --token-file and --data-dir, and their variables, take precedence over this login");
     }
@@ -103,12 +109,13 @@ pub async fn log_out(connection: &ClientArguments) -> Result<(), CliError> {
         std::fs::remove_file(&path).map_err(using(&path))?;
         note("Logged out");
     } else {
-        note("You are not logged in to this endpoint");
+        let place = if connection.active_context.is_some() { "context" } else { "endpoint" };
+        note(&format!("You are not logged in to this {place}"));
     }
     print_object(connection.format, &Value::Object(Vec::new()))
 }
 
-async fn revoke_saved_login(client: &mut Client) -> Result<(), CliError> {
+pub(super) async fn revoke_saved_login(client: &mut Client) -> Result<(), CliError> {
     if !client.use_saved_login()? {
         return Ok(());
     }

@@ -13,6 +13,9 @@ impl CommandContext {
     /// Removes a node; asks for confirmation if it serves clients.
     pub(super) async fn remove(&mut self, node: &str, confirmed: Confirmed) -> Result<(), CliError> {
         let name = self.resolved_name(node).await;
+        if !node.is_empty() {
+            self.approve_for_nodes("permanently remove", &[node.to_owned()]).await?;
+        }
         // The server rejects an empty name.
         if confirmed.must_ask() && !node.is_empty() {
             let status = self.status_of_all().await?;
@@ -23,10 +26,11 @@ impl CommandContext {
             };
             if let Some(found) = meant.filter(|it| is_serving(it)) {
                 let sessions = found.number("sessions").unwrap_or(0);
-                confirmed.ask(&format!(
+                let question = format!(
                     "{name} is still serving {sessions} sessions, which will all disconnect at once; run \
                      `rookery node drain {name}` to move them first. Removal is permanent. Remove it now?"
-                ))?;
+                );
+                self.confirm(confirmed, &question).await?;
             }
         }
         self.change_member("RemoveMember", node).await?;

@@ -21,6 +21,7 @@ use crate::mqtt::properties::{dynamic, object, payload};
 use crate::mqtt::publish::{
     NOT_RECEIVED, NOT_RETAINED, QUEUE_COMMAND_HINT, is_device_command, lines_of_stdin,
 };
+use crate::output::extent::known;
 use crate::output::table::{Column, STORED_AT};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, json, note, print_object, write_bytes};
@@ -75,7 +76,16 @@ impl CommandContext {
                     None | Some("") => "all topics".to_owned(),
                     Some(filter) => format!("{filter:?}"),
                 };
-                confirmed.ask(&format!("Permanently delete the stored messages on {topics} of {owner}?"))?;
+                if self.needs_approval() {
+                    let pages = Pages::of_service(MESSAGES, "ReadStored", "messages", request.clone());
+                    let found = pages.take(&mut self.client, PAGE_MAX, PAGE_MAX).await.ok();
+                    let bound = if found.as_ref().is_some_and(|(_, more)| *more) { "at least " } else { "" };
+                    let count = known(found.map(|(messages, _)| messages.len() as u64), "stored message");
+                    self.approve(&format!("permanently delete {bound}{count} on {topics} of {owner}"))
+                        .await?;
+                }
+                let question = format!("Permanently delete the stored messages on {topics} of {owner}?");
+                self.confirm(*confirmed, &question).await?;
                 let mut deleted = 0;
                 loop {
                     let answer = self.client.call(MESSAGES, "DeleteStored", request.clone()).await?;

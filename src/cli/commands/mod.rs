@@ -1,6 +1,7 @@
 //! Command implementations: each sends API requests and prints the responses.
 //!
-//! Reading order: [`list`] and [`change`] have the code that most commands share. Then, by subject:
+//! Reading order: [`list`] and [`change`] have the code that most commands share. [`folder_column`] adds folders to
+//! tables, and [`protection`] asks before far-reaching changes. Then, by subject:
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`rollout`] with its [`rollout_texts`], [`search`];
@@ -8,7 +9,8 @@
 //!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
 //! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
-//! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`].
+//! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`],
+//!   [`context`].
 
 pub mod admin;
 mod audit;
@@ -18,10 +20,12 @@ pub mod broker;
 mod certificates;
 pub mod change;
 pub mod cluster;
+pub(crate) mod context;
 pub mod credential;
 pub mod device;
 mod device_command;
 pub mod export;
+mod folder_column;
 mod group;
 mod health;
 pub mod identity;
@@ -35,6 +39,7 @@ pub mod node_target;
 mod output;
 mod partition;
 mod presence;
+mod protection;
 mod queue;
 mod rebalance;
 pub mod registry;

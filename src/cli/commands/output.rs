@@ -21,6 +21,7 @@ use crate::arguments::target::Reference;
 use crate::entity::SPACES;
 use crate::error::CliError;
 use crate::mqtt::properties::object;
+use crate::output::extent::known;
 use crate::output::table::{Column, ID, NAME};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, note, print_facts, print_object, remark, write};
@@ -104,14 +105,23 @@ impl CommandContext {
                 let which = if letters.ids.is_empty() { "all" } else { "these" };
                 let request = self.name_output(&letters.output).await?;
                 let target = self.describe_output(&request).await?;
-                confirmed.ask(&format!("Delete {which} dead letters of {target}?"))?;
+                match letters.ids.len() as u64 {
+                    0 => self.approve_for_output("delete all dead letters of", &request, &target).await?,
+                    1 => {}
+                    count => {
+                        self.approve(&format!("delete {} of {target}", counted(count, "dead letter"))).await?
+                    }
+                }
+                self.confirm(*confirmed, &format!("Delete {which} dead letters of {target}?")).await?;
                 self.change_dead_letters("DeleteDeadLetters", request, &letters.ids).await
             }
             OutputCommand::Delete { output, discard, confirmed } => {
                 let mut request = self.name_output(output).await?;
                 let target = self.describe_output(&request).await?;
+                self.approve_for_output("delete", &request, &target).await?;
                 if *discard {
-                    confirmed.ask(&format!("Delete {target}, and all its queued messages?"))?;
+                    self.confirm(*confirmed, &format!("Delete {target}, and all its queued messages?"))
+                        .await?;
                 }
                 request["discard"] = json!(discard);
                 self.client.call(OUTPUTS, "Delete", request).await?;
@@ -119,6 +129,23 @@ impl CommandContext {
                 Ok(())
             }
         }
+    }
+
+    /// Shows the output's backlog in a protected context.
+    async fn approve_for_output(
+        &mut self,
+        action: &str,
+        request: &Json,
+        target: &str,
+    ) -> Result<(), CliError> {
+        if !self.needs_approval() {
+            return Ok(());
+        }
+        let status = self.fetch::<pb::Output>(OUTPUTS, "Get", request.clone()).await.and_then(|it| it.status);
+        let status = status.filter(|status| status.silent_partitions.is_empty());
+        let queued = known(status.as_ref().map(|it| it.waiting), "queued message");
+        let dead = known(status.map(|it| it.dead), "dead letter");
+        self.approve(&format!("{action} {target}, which has {queued} and {dead}")).await
     }
 
     /// Describes a result of [`Self::name_output`].
@@ -232,7 +259,7 @@ impl CommandContext {
             Format::Text => Ok(list.outputs.iter().map(list_row).collect()),
             format => entries(&answer, "outputs").iter().map(|it| shown(it, format.spelling())).collect(),
         };
-        self.print_rows(COLUMNS, rows?)?;
+        self.print_with_folders(COLUMNS, rows?, "space_id").await?;
         unserved(&list).for_each(|text| note(&format!("note: {}", one_line(&text))));
         Ok(())
     }
@@ -285,7 +312,7 @@ impl CommandContext {
     async fn test_output(&mut self, output: &NamedOutput) -> Result<(), CliError> {
         let request = self.name_output(output).await?;
         let answer = self.client.call(OUTPUTS, "Test", request).await?;
-        self.print_flattened(TEST_COLUMNS, &entries(&answer, "nodes"))?;
+        self.print_flattened(TEST_COLUMNS, &entries(&answer, "nodes")).await?;
         let pb::TestResponse { nodes, advice } = typed(&answer)?;
         for text in advice {
             note(&format!("note: {text}"));
@@ -402,6 +429,7 @@ fn list_row(output: &pb::Output) -> Value {
     };
     let cells = [
         ("name", output.name.clone()),
+        ("space_id", output.space_id.clone()),
         ("space_name", owner_word(output).to_owned()),
         ("state", status.state),
         ("waiting", status.waiting.to_string()),

@@ -82,6 +82,12 @@ impl CommandContext {
                 print_facts(self.format, &answer)
             }
             PartitionCommand::Recover { dry_run, .. } => {
+                if !dry_run && self.needs_approval() {
+                    let plan = self.client.call(PARTITIONS, "Recover", json!({ "dry_run": true })).await?;
+                    let count =
+                        crate::output::counted(entries(&plan, "partitions").len() as u64, "partition");
+                    self.approve(&format!("recover {count}, which can lose acknowledged messages")).await?;
+                }
                 let answer = self.client.call(PARTITIONS, "Recover", json!({ "dry_run": dry_run })).await?;
                 self.print_entries(RECOVERED_COLUMNS, &entries(&answer, "partitions"), recovered_row)?;
                 losses(&typed::<pb::RecoverPartitionsResponse>(&answer)?.partitions, dry_run)
@@ -153,6 +159,9 @@ impl CommandContext {
         let EvacuateArguments { nodes, cancel, duration, no_wait, timeout } = arguments;
         let own = [String::new()];
         let nodes = if nodes.is_empty() { &own[..] } else { nodes };
+        if !cancel {
+            self.approve_for_nodes("move all queue replicas off", nodes).await?;
+        }
         let marked = self.set_all_evacuated(nodes, (!cancel).then(|| duration.unwrap_or(0).into())).await?;
         let names: Vec<_> = marked.iter().map(|it| it.node.as_str()).collect();
         let action = if *cancel { "cancelled the evacuation of" } else { "evacuating" };

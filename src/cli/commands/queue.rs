@@ -73,7 +73,7 @@ impl CommandContext {
                     "limit": limit,
                 });
                 let answer = self.client.call(QUEUES, "List", request).await?;
-                self.print_queues(&answer)
+                self.print_queues(&answer).await
             }
             QueuesCommand::Peek { id, limit } => {
                 let answer =
@@ -91,13 +91,14 @@ impl CommandContext {
             QueuesCommand::Remove { id, message_id, confirmed } => {
                 let target = self.affected_session(id).await?;
                 let question = format!("Delete message {message_id} from the queue of {target}?");
-                confirmed.ask(&plain_text::one_line(&question))?;
+                self.confirm(*confirmed, &plain_text::one_line(&question)).await?;
                 let request = json!({ "session_id": id, "message_id": message_id });
                 print_facts(self.format, &self.client.call(QUEUES, "RemoveMessage", request).await?)
             }
             QueuesCommand::Purge { id, confirmed } => {
                 let target = self.affected_session(id).await?;
-                confirmed.ask(&format!("Delete all messages queued for {target}?"))?;
+                self.approve_for_queues("empty the queue of", std::slice::from_ref(id)).await?;
+                self.confirm(*confirmed, &format!("Delete all messages queued for {target}?")).await?;
                 let answer = self.client.call(QUEUES, "Purge", json!({ "session_id": id })).await?;
                 print_facts(self.format, &answer)
             }
@@ -105,7 +106,7 @@ impl CommandContext {
     }
 
     /// Prints sessions and shared subscriptions in one list, largest queue first.
-    fn print_queues(&self, answer: &DynamicMessage) -> Result<(), CliError> {
+    async fn print_queues(&mut self, answer: &DynamicMessage) -> Result<(), CliError> {
         let pb::ListQueuesResponse { sessions, groups, silent_partitions } = typed(answer)?;
         note_silent_partitions(silent_partitions);
         let of_sessions = sessions.into_iter().map(|session| session.persistence?.queue);
@@ -121,16 +122,18 @@ impl CommandContext {
             }
             Ok(row)
         });
-        self.print_rows(QUEUE_COLUMNS, rows.collect::<Result<_, CliError>>()?)
+        let rows = rows.collect::<Result<_, CliError>>()?;
+        self.print_with_folders(QUEUE_COLUMNS, rows, "space_id").await
     }
 
     /// Prints a list of messages, flattening nested fields for a table.
-    pub(super) fn print_flattened(
-        &self,
+    pub(super) async fn print_flattened(
+        &mut self,
         columns: &[Column],
         owners: &[DynamicMessage],
     ) -> Result<(), CliError> {
-        self.print_rows(columns, owners.iter().map(|owner| self.flat_row(owner)).collect::<Result<_, _>>()?)
+        let rows = owners.iter().map(|owner| self.flat_row(owner)).collect::<Result<_, _>>()?;
+        self.print_with_folders(columns, rows, "space_id").await
     }
 
     /// Converts a message to a row. For a table, nested objects such as the queue are flattened.

@@ -6,6 +6,7 @@ use super::NODE;
 use super::health::nodes;
 use super::{CLUSTER, CommandContext};
 use crate::error::CliError;
+use crate::output::counted;
 use crate::output::table::{Column, NAME};
 use crate::output::value::Value;
 
@@ -42,6 +43,10 @@ impl CommandContext {
             .map(|node| (node.text("name").to_owned(), node.number("sessions").unwrap_or(0)))
             .collect();
         let mut plan = shares(&serving, tolerance);
+        let moved = plan.iter().map(|node| node.to_move).sum();
+        if !dry_run && moved > 0 {
+            self.approve(&format!("disconnect {}", counted(moved, "client"))).await?;
+        }
         for node in plan.iter_mut().filter(|node| !dry_run && node.to_move > 0) {
             let request = json!({ "node": node.name, "sessions": node.to_move, "sessions_per_second": rate });
             let answer = self.client.call(NODE, "Shed", request).await?;

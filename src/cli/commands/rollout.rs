@@ -19,7 +19,7 @@ use crate::arguments::target::{OwnerArguments as _, Reference};
 use crate::error::CliError;
 use crate::output::table::{Column, SINCE_TIME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{document, note, print_object, remark};
+use crate::output::{counted, document, note, print_object, remark};
 use crate::resource::{Pages, REGISTRY, entries, typed};
 use crate::rollout_file::RolloutFile;
 
@@ -77,6 +77,12 @@ impl CommandContext {
         };
         request["registry_id"] = json!(REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?);
         request["name"] = json!(named.name);
+        if matches!(method, "Resume" | "Cancel") && self.needs_approval() {
+            let named = json!({ "registry_id": request["registry_id"], "name": named.name });
+            let rollout: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Get", named).await?)?;
+            self.approve_rollout(&format!("{} rollout {:?}", method.to_lowercase(), rollout.name), &rollout)
+                .await?;
+        }
         let mut answer = self.client.call(ROLLOUTS, method, request).await?;
         if matches!(command, RolloutSubcommand::Cancel(_)) {
             self.wait_while_applying(&mut answer).await?;
@@ -164,7 +170,20 @@ impl CommandContext {
         mut request: Json,
     ) -> Result<DynamicMessage, CliError> {
         request["registry_id"] = json!(REGISTRY.id_of(&mut self.client, registry).await?);
+        if request["dry_run"] == false && self.needs_approval() {
+            let mut dry_run = request.clone();
+            dry_run["dry_run"] = json!(true);
+            let plan = typed(&self.client.call(ROLLOUTS, "Start", dry_run).await?)?;
+            self.approve_rollout("start a change", &plan).await?;
+        }
         self.client.call(ROLLOUTS, "Start", request).await
+    }
+
+    async fn approve_rollout(&mut self, action: &str, rollout: &pb::Rollout) -> Result<(), CliError> {
+        let counts = rollout.counts.unwrap_or_default();
+        let devices = counted(counts.pending + counts.started + counts.watching, "device");
+        let registry = self.client.describe(&[&REGISTRY], &rollout.registry_id).await?;
+        self.approve(&format!("{action} for {devices} of {registry}: {}", change_text(rollout))).await
     }
 
     async fn list_rollouts(&mut self, registry: &Reference) -> Result<(), CliError> {

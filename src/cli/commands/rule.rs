@@ -13,7 +13,7 @@ use crate::arguments::target::{OwnerArguments as _, Reference};
 use crate::error::CliError;
 use crate::output::table::{self, Column};
 use crate::output::value::Value;
-use crate::output::{note, print_facts, remark, write};
+use crate::output::{counted, note, print_facts, remark, write};
 use crate::pairs;
 use crate::resource::{DEVICE, REGISTRY, typed};
 
@@ -58,11 +58,13 @@ impl CommandContext {
                     .filter(|(number, _)| numbers.contains(number))
                     .map(|(number, rule)| format!("removed rule {number}: {rule}"))
                     .collect();
+                let action = format!("remove {} from", counted(removed.len() as u64, "topic rule"));
                 let mut number = 0;
                 list.retain(|_| {
                     number += 1;
                     !numbers.contains(&number)
                 });
+                self.approve_for_space(&action, rules["registry_id"].as_str().unwrap_or_default()).await?;
                 // No retry if the rules have changed: the numbers may now mean other rules.
                 let rules = self.client.call(RULES, "SetRules", rules).await?;
                 // Later rules move up, so a repeated command removes another rule. This lets the user add it again.

@@ -17,7 +17,7 @@ use crate::arguments::{FolderListArguments, Format};
 use crate::error::CliError;
 use crate::output::table::{Column, ID, NAME, SINCE};
 use crate::output::value::{Spelling, Value};
-use crate::output::{counted, note};
+use crate::output::{counted, note, remark};
 use crate::resource::{DEVICE, Pages, REGISTRY, entries, typed};
 
 const PAGE_MAX: u32 = 1000;
@@ -74,13 +74,11 @@ impl CommandContext {
             Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_last(note_left_out);
         let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
+        let mut rows: Vec<_> = rows.collect::<Result<_, _>>()?;
+        let folder = self.add_folders(&mut rows, "registry_id").await;
         let reads_reports = arguments.condition.as_ref().is_some_and(|it| it.contains("last_report_s"));
-        self.print_summaries(
-            rows.collect::<Result<_, _>>()?,
-            reads_reports.then_some(LAST_REPORT),
-            more,
-            limit,
-        )
+        let extra_columns: Vec<_> = folder.into_iter().chain(reads_reports.then_some(LAST_REPORT)).collect();
+        self.print_summaries(rows, &extra_columns, more, limit)
     }
 
     /// `device list --status`: the devices of one registry, of the selected folder, or of all folders.
@@ -112,7 +110,7 @@ impl CommandContext {
                 break;
             }
         }
-        self.print_summaries(rows, list.all_folders.then_some(FOLDER), is_truncated, limit)?;
+        self.print_summaries(rows, list.all_folders.then_some(FOLDER).as_slice(), is_truncated, limit)?;
         if registry.reference().is_none() {
             self.mention_other_folders(&DEVICE, list).await?;
         }
@@ -122,7 +120,7 @@ impl CommandContext {
     fn print_summaries(
         &self,
         mut rows: Vec<Value>,
-        extra_column: Option<Column>,
+        extra_columns: &[Column],
         more: bool,
         limit: u32,
     ) -> Result<(), CliError> {
@@ -133,7 +131,7 @@ impl CommandContext {
                 }
             }
         }
-        self.print_rows(&summary_columns(&rows, extra_column), rows)?;
+        self.print_rows(&summary_columns(&rows, extra_columns), rows)?;
         if more {
             note_more(limit);
         }
@@ -169,7 +167,7 @@ impl CommandContext {
 }
 
 /// Optional columns appear only if a listed device uses their feature, because scripts may parse the table.
-fn summary_columns(rows: &[Value], extra_column: Option<Column>) -> Vec<Column> {
+fn summary_columns(rows: &[Value], extra_columns: &[Column]) -> Vec<Column> {
     let has_flag = |field: &str| rows.iter().any(|row| row.get(field) == Some(&Value::Bool(true)));
     let mut columns = DEVICE_COLUMNS.to_vec();
     columns.extend(rows.iter().any(|row| is_application(row.text("type"))).then_some(TYPE));
@@ -178,8 +176,11 @@ fn summary_columns(rows: &[Value], extra_column: Option<Column>) -> Vec<Column> 
     if has_flag("silent") || rows.iter().any(|row| row.number("silent_after_s").is_some()) {
         columns.extend([SILENT, LAST_REPORT, SILENT_AFTER]);
     }
-    let extra_column = extra_column.filter(|extra| columns.iter().all(|column| column.field != extra.field));
-    columns.extend(extra_column);
+    for extra in extra_columns {
+        if columns.iter().all(|column| column.field != extra.field) {
+            columns.push(*extra);
+        }
+    }
     columns
 }
 
@@ -190,13 +191,16 @@ pub(super) fn is_application(device_type: &str) -> bool {
 
 /// Prints notes about the devices that a search skipped or omitted.
 fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
-    let pb::ListDeviceSummariesResponse { errors, error, others, .. } = typed(answer)?;
+    let pb::ListDeviceSummariesResponse { errors, error, others, without_value, .. } = typed(answer)?;
     if errors > 0 {
         let (devices, error) = (counted(errors, "device"), plain_text::one_line(&error));
         note(&format!("note: skipped {devices} for which the expression failed; first error: {error}"));
     }
     if others > 0 {
         note(&format!("note: omitted {} with other values", counted(others, "device")));
+    }
+    if without_value > 0 {
+        remark(&format!("note: omitted {} without a value", counted(without_value, "device")));
     }
     Ok(())
 }
@@ -213,7 +217,7 @@ mod tests {
             "disabled":true,"via_gateway":true,"silent":true,"last_report_time":"2026-12-23T08:05:01Z"}"#;
         let rows: [Value; 1] = [serde_json::from_str(row).unwrap()];
         for width in 60..140 {
-            let table = narrow(&summary_columns(&rows, None), &rows, width);
+            let table = narrow(&summary_columns(&rows, &[]), &rows, width);
             assert!(table.lines().all(|line| line.len() <= width), "{table}");
             assert!(table.contains("| are0a1n5hut63eq735v8 | riga-north-pump-000123 |"), "{table}");
             assert!(width < 80 || table.contains("| DISABLED | SILENT |"), "{table}");
@@ -222,7 +226,7 @@ mod tests {
 
     fn optional_headings(row: &str, extra_column: Option<Column>) -> Vec<&'static str> {
         let row: Value = serde_json::from_str(row).unwrap();
-        let columns = summary_columns(&[row], extra_column);
+        let columns = summary_columns(&[row], extra_column.as_slice());
         columns[DEVICE_COLUMNS.len()..].iter().map(|column| column.heading).collect()
     }
 

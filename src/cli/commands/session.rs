@@ -11,6 +11,7 @@ use crate::arguments::Format;
 use crate::arguments::cluster::{SessionCommand, SpaceCommand, TrafficMeasure};
 use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
+use crate::output::extent::enumeration;
 use crate::output::table::{CONNECTED_AT, Column, ID, NAME};
 use crate::output::value::Value;
 use crate::output::{counted, note, print_facts, print_object, remark, table, terminal, write};
@@ -94,7 +95,7 @@ impl CommandContext {
                 let pages = Pages::of_service(SESSIONS, "List", "sessions", request);
                 match offline {
                     true => self.offline_sessions(pages, limit.limit).await,
-                    false => self.print_pages(pages, limit.limit, SESSION_COLUMNS).await,
+                    false => self.print_pages(pages, limit.limit, SESSION_COLUMNS, "space_id").await,
                 }
             }
             SessionCommand::Show { id } => {
@@ -104,7 +105,11 @@ impl CommandContext {
                 print_facts(self.format, &answer)
             }
             SessionCommand::Kick { ids } => {
-                for id in self.sessions_to_kick(ids).await? {
+                let ids = self.sessions_to_kick(ids).await?;
+                if ids.len() > 1 {
+                    self.approve(&format!("disconnect {}", enumeration("session", &ids, ids.len()))).await?;
+                }
+                for id in ids {
                     self.client.call(SESSIONS, "Kick", json!({ "session_id": id })).await?;
                 }
                 print_object(self.format, &Value::Object(Vec::new()))
@@ -114,8 +119,9 @@ impl CommandContext {
                 for id in ids {
                     targets.push(self.affected_session(id).await?);
                 }
-                confirmed
-                    .ask(&format!("Permanently delete {}, and all queued messages?", targets.join("; ")))?;
+                self.approve_for_queues("permanently delete", ids).await?;
+                let question = format!("Permanently delete {}, and all queued messages?", targets.join("; "));
+                self.confirm(*confirmed, &question).await?;
                 for (id, target) in ids.iter().zip(targets) {
                     self.client.call(SESSIONS, "Delete", json!({ "session_id": id })).await?;
                     remark(&format!("deleted {target}"));
@@ -150,7 +156,7 @@ impl CommandContext {
                 "note: {node} is not responding, or runs an older release: its sessions are missing"
             ));
         }
-        self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions"))?;
+        self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions")).await?;
         if self.format == Format::Text {
             remark(
                 "note: only open connections are listed; to find a client that reconnects for each burst, run \
@@ -170,7 +176,7 @@ impl CommandContext {
             ));
         }
         note_unknown_queues(sessions);
-        self.print_flattened(OFFLINE_COLUMNS, &found)?;
+        self.print_flattened(OFFLINE_COLUMNS, &found).await?;
         if more {
             note_more(limit);
         }
@@ -181,7 +187,7 @@ impl CommandContext {
         match command {
             SpaceCommand::List(limit) => {
                 let pages = Pages::of_service(SPACES, "List", "spaces", json!({}));
-                self.print_pages(pages, limit.limit, SPACE_COLUMNS).await
+                self.print_pages(pages, limit.limit, SPACE_COLUMNS, "id").await
             }
             SpaceCommand::Routes { topic, publisher } => {
                 let publisher = entity::id_of(&mut self.client, ENTITIES, publisher).await?;
@@ -200,7 +206,12 @@ impl CommandContext {
                     Some(Value::List(targets)) => targets.clone(),
                     _ => Vec::new(),
                 };
-                write(&(terminal::fitted(&head) + &table::shown(TARGET_COLUMNS, &targets)))
+                write(&(terminal::fitted(&head) + &table::shown(TARGET_COLUMNS, &targets)))?;
+                let outputs = typed::<pb::GetRoutesResponse>(&answer)?.outputs;
+                if !outputs.is_empty() {
+                    remark(&format!("outputs that take this topic: {}", outputs.join(", ")));
+                }
+                Ok(())
             }
         }
     }
@@ -222,10 +233,12 @@ impl CommandContext {
         pages: Pages,
         limit: u32,
         columns: &[Column],
+        space_field: &str,
     ) -> Result<(), CliError> {
         let (messages, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let rows = messages.iter().map(|message| Value::facts(message, self.format.spelling()));
-        self.print_rows(columns, rows.collect::<Result<Vec<_>, _>>()?)?;
+        let rows = rows.collect::<Result<_, _>>()?;
+        self.print_with_folders(columns, rows, space_field).await?;
         if more {
             note_more(limit);
         }

@@ -12,7 +12,6 @@ use tonic::Code;
 use super::CommandContext;
 use super::group::GROUPS;
 use super::session::{PAGE_MAX, SESSIONS};
-use crate::client::affected::is_interactive;
 use crate::entity::{self, ENTITIES};
 use crate::error::CliError;
 use crate::resource::{DEVICE, typed};
@@ -66,7 +65,7 @@ impl CommandContext {
     /// Checks the folder of the session or shared subscription with this ID, and returns a description for a prompt.
     pub(super) async fn affected_session(&mut self, id: &str) -> Result<String, CliError> {
         let is_guarded = self.client.guards_folder();
-        let found = if is_guarded || is_interactive() {
+        let found = if is_guarded || self.client.guard.describes() {
             self.session_and_owner(id).await.map(Some)
         } else {
             Ok(None)

@@ -17,7 +17,7 @@ use crate::resource::{BROKER, ResourceKind, id_in, typed};
 use crate::session_settings::GivenSessionSettings;
 
 const RETAINED: &str = "rookery.fleet.v1.RetainedService";
-const SETTINGS: &str = "rookery.fleet.v1.SettingsService";
+pub(super) const SETTINGS: &str = "rookery.fleet.v1.SettingsService";
 
 impl CommandContext {
     /// `create`. Prints the resource before applying its settings, so that a failure cannot lose a generated password.
@@ -82,6 +82,7 @@ impl CommandContext {
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
         // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
+        self.approve_settings(&id, arguments.sessions, registry, retained).await?;
         if let Some(request) = settings {
             // A literal `--id` is not checked yet, and could belong to another kind of resource.
             kind.find(&mut self.client, &Reference::Id(id.clone())).await?;

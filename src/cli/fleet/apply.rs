@@ -96,6 +96,10 @@ impl CommandContext {
                 ExitCode::from(WOULD_CHANGE)
             });
         }
+        if self.needs_approval() && (arguments.prune || planned.count(Change::Create) < planned.changes.len())
+        {
+            self.approve(&report::extent(&planned, &objects)).await?;
+        }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
         let planned_revivals = std::mem::take(&mut planned.revivals);

@@ -9,6 +9,7 @@ use super::results::{ApplyResults, ObjectResult};
 use super::revivals::ObjectRevival;
 use crate::arguments::Format;
 use crate::error::CliError;
+use crate::output::extent::NAMED_MAX;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object, write};
 
@@ -19,10 +20,7 @@ pub(super) fn plan(
     objects: &[Object],
     errors: &FileErrors,
 ) -> Result<(), CliError> {
-    let title = |answer: &ObjectResult| match answer.object {
-        Some(object) => objects[object].title.clone(),
-        None => format!("{} {}", answer.kind, answer.name),
-    };
+    let title = |answer| title(answer, objects);
     if format == Format::Text {
         let mut text = String::new();
         for answer in &answers.changes {
@@ -47,6 +45,30 @@ pub(super) fn plan(
     });
     let changes = ("changes".to_owned(), Value::List(changes.collect()));
     print_object(format, &numbers(answers, answers.unchanged, errors, Some(changes)))
+}
+
+/// The counts of a plan and its first deletions and updates, for the question of a protected context.
+pub(super) fn extent(answers: &ApplyResults, objects: &[Object]) -> String {
+    let of = |change| answers.changes.iter().filter(move |answer| answer.change == change);
+    let named = of(Change::Delete).chain(of(Change::Update)).chain(of(Change::Create)).take(NAMED_MAX);
+    let lines = named.map(|answer| {
+        let line =
+            format!("{} {} {}", sign(answer.change), title(answer, objects), answer.details.join(", "));
+        format!("\n  {}", one_line(line.trim_end()))
+    });
+    let more = if answers.changes.len() > NAMED_MAX { "\n  … (--dry-run lists all)" } else { "" };
+    let [created, changed, deleted] = counts(answers).map(grouped);
+    format!(
+        "make these changes:{}{more}\nIn total: {deleted} to remove, {changed} to change, {created} to create",
+        lines.collect::<String>()
+    )
+}
+
+fn title(answer: &ObjectResult, objects: &[Object]) -> String {
+    match answer.object {
+        Some(object) => objects[object].title.clone(),
+        None => format!("{} {}", answer.kind, answer.name),
+    }
 }
 
 /// Prints how many resources were created, changed and removed.

@@ -29,7 +29,7 @@ use crate::arguments::mqtt::{MqttConnection, MqttVersion};
 use crate::client::trust::{ServerTrust, certificates};
 use crate::error::{CliError, Obstacle, innermost};
 use crate::mqtt::refusal;
-use crate::output::note;
+use crate::output::{note, terminal};
 use crate::{entity, secret};
 
 /// The keep-alive requested in CONNECT.
@@ -339,7 +339,12 @@ fn is_without_tls(error: &std::io::Error) -> bool {
 fn password(arguments: &MqttConnection) -> Result<Option<Zeroizing<String>>, CliError> {
     match (&arguments.password, &arguments.username, &arguments.cert) {
         (Some(password), ..) => Ok(Some(Zeroizing::new(password.clone()))),
-        (None, Some(_), None) => secret::read("Password: ", false).map(Some),
+        (None, Some(_), None) => {
+            if terminal::can_answer() {
+                note(&format!("On the MQTT server at {}:", arguments.server));
+            }
+            secret::read("Password: ", false).map(Some)
+        }
         _ => Ok(None),
     }
 }

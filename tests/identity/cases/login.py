@@ -107,6 +107,25 @@ def device_flow(stage):
     company.check_secrecy()
 
 
+def in_a_context(stage):
+    """Two contexts can have one address, so a login belongs to its context alone."""
+    node = Node(stage).up()
+    terminal, company = Terminal(stage, node), Company(stage, [node])
+    company.provider.set(overrides={"/device/auth": {"interval": 1}})
+    flags = "--endpoint", terminal.environment["ROOKERY_ENDPOINT"], "--ca-file", terminal.environment["ROOKERY_CA_FILE"]
+    for name in "production", "staging":
+        terminal.run("context", "add", name, *flags)
+    terminal.login(company, "admin-1", "--context", "production")
+    assert "admin@example.com" in terminal.run("context", "show", "production")
+    assert "no access token" in terminal.run("registry", "list", "--context", "staging", code=1)
+    assert "no access token" in terminal.run("registry", "list", code=1)
+
+    [file] = terminal.home.rglob("*.token")
+    token = file.read_text().strip()
+    terminal.run("context", "delete", "production")
+    assert not file.exists() and not company.accepts(token)
+
+
 def roles_and_audit(stage):
     node = Node(stage, settings={"ROOKERY_QUOTAS__TOKENS_MAX": "3"}).up()
     company = Company(stage, [node])
