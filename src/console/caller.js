@@ -12,6 +12,12 @@ export let caller = null;
 /** Where devices connect. */
 export let mqttsPort = 8883;
 
+/** The answering node's `cluster.display_name`, if any. */
+export let clusterName = '';
+
+/** Whether all nodes run release 0.10.0 or later. An older node rejects the search parameters of that release. */
+export let hasSearchOptions = false;
+
 /** The global role, and the role in one folder. Without `folderId`, the roles in all folders. */
 function rolesOf({ role, grants }, folderId) {
   const applicable = grants.filter((grant) => !folderId || grant.folderId === folderId);
@@ -20,11 +26,12 @@ function rolesOf({ role, grants }, folderId) {
 
 /** Takes a token if the server knows it and it may read. */
 export async function signIn(secret) {
-  const { token, mqttsPort: port } = await callerOf(secret);
+  const { token, mqttsPort: port, clusterName: name = '', dataFormat } = await callerOf(secret);
   if (!rolesOf(token).some((role) => ORDER.includes(role)))
     throw new ApiError(400, { message: t('sign_in.no_reader') });
   caller = token;
   mqttsPort = port || mqttsPort;
+  [clusterName, hasSearchOptions] = [name, dataFormat >= 10];
   useToken(secret);
 }
 
@@ -41,7 +48,25 @@ export function setPageFolder(folderId, signal) {
   if (!signal.aborted) page = { folderId, signal };
 }
 
-const pageFolder = () => (page?.signal.aborted ? undefined : page?.folderId);
+export const pageFolder = () => (page?.signal.aborted ? undefined : page?.folderId);
+
+/** Whether the caller sees several folders, so that pages must say which one they mean. */
+export let seesSeveralFolders = false;
+
+/** @param {number} count the number of folders that the caller may read */
+export function setFolderCount(count) {
+  seesSeveralFolders = count > 1;
+}
+
+/**
+ * Such as "Folder staging". Empty for a caller who sees only one folder.
+ * @param {string | undefined | (string | undefined)[]} folderIds one ID, or a list in which IDs may repeat
+ */
+export function folderText(folderIds) {
+  const names = [...new Set([folderIds].flat().filter(Boolean))].sort();
+  if (!seesSeveralFolders || !names.length) return '';
+  return t(names.length > 1 ? 'folder.several' : 'folder.one', { names: names.join(', ') });
+}
 
 let listed;
 

@@ -1,7 +1,7 @@
 // Registries, devices and brokers: where the API has them, and what they have in common.
 
 import { get, getAll } from './api.js';
-import { caller, setPageSpaces } from './caller.js';
+import { caller, seesSeveralFolders, setFolderCount, setPageSpaces } from './caller.js';
 import { setPageError } from './freshness.js';
 import { link } from './router.js';
 
@@ -27,16 +27,31 @@ const DEFAULT_FOLDER = 'default';
 const FOLDERS_AT_ONCE = 16;
 let firstFolder;
 
+/**
+ * The folders that the caller may read.
+ * @param {AbortSignal} [signal]
+ */
+async function readFolders(signal) {
+  const { folders } = await get('/rookery/v1/folders', {}, signal);
+  firstFolder = (folders.find(({ id }) => id === DEFAULT_FOLDER) ?? folders[0])?.id;
+  setFolderCount(folders.length);
+  return folders;
+}
+
+/**
+ * Updates `seesSeveralFolders`. After a failure the previous value stays, and the page's own requests report the cause.
+ * @param {AbortSignal} signal
+ */
+export const countFolders = (signal) => readFolders(signal).catch(() => undefined);
+
 /** All registries, or all brokers, by name. */
 export async function spaces(kind, signal) {
   const { path, list } = KINDS[kind];
-  const { folders } = await get('/rookery/v1/folders', {}, signal);
-  firstFolder = (folders.find(({ id }) => id === DEFAULT_FOLDER) ?? folders[0])?.id;
-  const pending = folders.filter((folder) => folder[list] > 0);
+  const pending = (await readFolders(signal)).filter((folder) => folder[list] > 0);
   const ofFolder = ({ id }) => getAll(path, list, { folderId: id }, signal);
   let all = [];
   while (pending.length) all = all.concat(...(await Promise.all(pending.splice(0, FOLDERS_AT_ONCE).map(ofFolder))));
-  return all.sort((a, b) => nameOf(a).localeCompare(nameOf(b)));
+  return all.sort((a, b) => nameOf(a).localeCompare(nameOf(b)) || a.folderId.localeCompare(b.folderId));
 }
 
 /**
@@ -44,8 +59,11 @@ export async function spaces(kind, signal) {
  * @param {AbortSignal} signal the page's signal
  */
 export async function loadSpaceFolders(signal) {
-  // A global role is the same in every folder.
-  if (!caller.grants.length) return;
+  // A global role is the same in every folder, so the folders matter only if pages must name them.
+  if (!caller.grants.length) {
+    await countFolders(signal);
+    if (!seesSeveralFolders) return;
+  }
   // If a request fails, a role in any folder counts, so the page hides no control that the server would allow.
   const failed = (error) => {
     if (!signal.aborted) setPageError(error.message);

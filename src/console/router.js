@@ -1,5 +1,6 @@
 // Addresses are in the hash, so that pages can be linked and the back button works.
 
+import { clusterName } from './caller.js';
 import { fill, make } from './dom.js';
 import { freshness, isOutdated, isUnreachable, setPageError } from './freshness.js';
 import { t } from './i18n.js';
@@ -118,7 +119,7 @@ function lost() {
 
 function arrive(section, visit) {
   const heading = main.querySelector('h1');
-  document.title = `${heading.textContent} · Rookery`;
+  document.title = [clusterName, heading.textContent, 'Rookery'].filter(Boolean).join(' · ');
   heading.tabIndex = -1;
   const followed = visit.href && [...main.querySelectorAll('a')].find(({ hash }) => hash === visit.href);
   // The user may be typing the next search while this page loads.

@@ -44,7 +44,8 @@ class City:
     """All IDs are generated. `hub` is the gateway of `lamp` and the meters, and `pump` sends a wrong password."""
 
     def __init__(self, stage, meters):
-        self.stage, self.node = stage, Node(stage, settings={"ROOKERY_CLUSTER__LEASE_MS": "10000"}).up()
+        settings = {"ROOKERY_CLUSTER__LEASE_MS": "10000", "ROOKERY_CLUSTER__DISPLAY_NAME": "Production"}
+        self.stage, self.node = stage, Node(stage, settings=settings).up()
         devices = [{"name": f"meter-{at}", "labels": {"floor": str(at % 3), "hub": "hub"}} for at in range(meters)]
         devices += [{"name": "hub"}, {"name": "pump"}, {"name": "lamp", "labels": {"hub": "hub"}}]
         child = {"name": "json.sensor", "topic": "state", "via": "hub={name}"}

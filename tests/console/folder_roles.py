@@ -58,9 +58,9 @@ def check_list(browser, page, name, for_admin, for_reader):
 
 def check_choices(browser, selector):
     def choices():
-        return [it for it in browser.script(OPTIONS, selector) if it.endswith("-plant")]
+        return [it for it in browser.script(OPTIONS, selector) if "-plant" in it]
 
-    assert browser.wait(choices, "choice of a registry") == ["north-plant"], choices()
+    assert browser.wait(choices, "choice of a registry") == ["north-plant (north)"], choices()
 
 
 def check_lists(browser):

@@ -88,6 +88,21 @@ fn links_search_and_new_tabs_lead_somewhere() {
 }
 
 #[test]
+fn pages_and_dialogs_name_the_cluster_and_the_folder() {
+    run_standalone("orientation.py", "cluster_and_folders");
+}
+
+#[test]
+fn a_search_finds_what_people_mean() {
+    run_standalone("orientation.py", "searches");
+}
+
+#[test]
+fn an_uneven_cluster_is_rebalanced() {
+    run_standalone("orientation.py", "rebalance");
+}
+
+#[test]
 fn a_list_of_many_pages() {
     run("long_list", node());
 }

@@ -168,10 +168,11 @@ def searches(city, browser):
     same(search(browser, city.ids["lamp"]), ["lamp"])
     browser.script("requests.length = 0")
     same(search(browser, "hub-"), ["hub-2"])
-    same(search(browser, "modem-7"), ["hub"])
+    same(search(browser, "DEM-7"), ["hub", "modem-77"])
     assert {"city", "hub", "pump"} <= set(search(browser, "127.0.0.1:50312"))
     same(search(browser, '"><b>?&=' + "x" * 60), [])
-    requests = [it for it in browser.script("return requests") if not it["url"].endswith("/caller")]
+    scans = ("/rookery/v1/resources", "/rookery/v1/devices", "/rookery/v1/sessions", "/rookery/v1/refusedClients")
+    requests = [it for it in browser.script("return requests") if it["url"].startswith(scans)]
     assert all(one["ended"] <= following["began"] for one, following in itertools.pairwise(requests)), requests
     visit(browser, "refused?filter=pump")
     browser.press("pump")

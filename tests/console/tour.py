@@ -36,7 +36,7 @@ def is_scan(url):
     parts = urllib.parse.urlsplit(url)
     query = set(urllib.parse.parse_qs(parts.query))
     if parts.path.endswith("/sessions"):
-        return bool(query & {"address", "clientIdPrefix"})
+        return bool(query & {"address", "clientIdPrefix", "clientIdContains"})
     is_first_page = "skipTotal" in query and query <= {"skipTotal", "pageSize", "registryId"}
     return parts.path == "/rookery/v1/devices" and "ids" not in query and not is_first_page
 
@@ -106,6 +106,7 @@ def large_fleet(stage):
 def accessibility(stage):
     """axe-core finds nothing on any page, in either theme."""
     city, found = City(stage, 5), []
+    city.node.run("registry", "create", "city", "--folder-id", "staging")
     run = """axe.run().then(({ violations }) => arguments[0](
         violations.map(({ id, nodes }) => [id, nodes[0].html, nodes[0].failureSummary])))"""
     with city.console() as browser:

@@ -4,8 +4,9 @@ import { get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
-import { pageOf } from '../kinds.js';
+import { loadSpaceFolders, pageOf } from '../kinds.js';
 import { ending, SOON_S } from '../parts/certificate_facts.js';
+import { folderNote } from '../parts/folders.js';
 import { segments } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
@@ -31,11 +32,12 @@ const COLUMNS = [
   {
     title: t('sessions.client'),
     kind: 'main',
-    cell: ({ entityType, entityId, entityName, onboarded, revoked }) => [
+    cell: ({ entityType, entityId, entityName, spaceId, onboarded, revoked }) => [
       make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
       ' ',
       onboarded && make('span.label', t('certificate.onboarded')),
       revoked && [' ', make('span.label.bad', t('certificate.revoked'))],
+      folderNote(spaceId),
     ],
   },
   { title: t('certificate.ends'), cell: ({ details }) => ending(details) },
@@ -73,6 +75,7 @@ export async function certificates({ query, signal, kept }) {
     note('certificates', { view });
     turn(['']);
   };
+  await loadSpaceFolders(signal);
   await read(kept.trail ?? ['']);
   poll(EVERY_S, signal, () => read(kept.trail));
   const options = [...WITHIN_S.keys()].map((key) => [key, t(`certificates.view.${key}`)]);

@@ -12,6 +12,7 @@ import { ask } from '../parts/dialog.js';
 import { failure } from '../parts/notice.js';
 import { partitionCard, partitionsOf } from '../parts/partitions.js';
 import { live } from '../parts/poll.js';
+import { rebalanceHint } from '../parts/rebalance.js';
 import { keepFollowing } from '../parts/stream.js';
 import { facts } from '../parts/table.js';
 
@@ -46,6 +47,7 @@ export async function cluster({ signal }) {
           make(`li.${isBad ? 'bad' : 'warn'}`, text, consequenceList(consequences)),
         ),
       ),
+      !isOutdated && !staleSince && rebalanceHint(status.nodes),
     );
     fill(
       nodes,

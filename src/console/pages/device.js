@@ -1,12 +1,12 @@
 // One device. First of all: why it is online or offline, as the server says it.
 
-import { get, staleSince } from '../api.js';
-import { mayEndSessions, mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
+import { get } from '../api.js';
+import { mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
 import { isOutdated } from '../freshness.js';
 import { language, t } from '../i18n.js';
-import { nameOf, pageOf, pathOf } from '../kinds.js';
+import { countFolders, nameOf, pageOf, pathOf } from '../kinds.js';
 import { advice } from '../parts/advice.js';
 import { commandsCard } from '../parts/commands.js';
 import { idText } from '../parts/copy.js';
@@ -15,6 +15,7 @@ import { devicesById } from '../parts/device_lookup.js';
 import { ask } from '../parts/dialog.js';
 import { edit, remove } from '../parts/entity_actions.js';
 import { feed } from '../parts/feed.js';
+import { folderLine } from '../parts/folders.js';
 import { segments } from '../parts/form.js';
 import { gatewayCard } from '../parts/gateway_links.js';
 import { lastValues } from '../parts/last_values.js';
@@ -28,7 +29,7 @@ import { pathOfRights, rights, typeLabel } from '../parts/rights.js';
 import { deviceRollouts } from '../parts/rollouts.js';
 import { addRule, ruleText } from '../parts/rules.js';
 import { setAccess } from '../parts/selection.js';
-import { sessionRows } from '../parts/session_rows.js';
+import { sessionsCard } from '../parts/session_rows.js';
 import { silentLabel } from '../parts/silent_label.js';
 import { facts } from '../parts/table.js';
 import { twinCard } from '../parts/twin.js';
@@ -44,6 +45,7 @@ export async function devicePage({ id, signal }) {
     read(),
     // The section with the permissions reports a failure.
     get(pathOfRights(id), {}, signal).catch(() => ({ deviceType: 'device' })),
+    countFolders(signal),
   ]);
   let device = { ...stored, type: granted.deviceType };
   const { registryId } = device;
@@ -73,7 +75,7 @@ export async function devicePage({ id, signal }) {
     section(credentials('device', device, signal, noCredentials)),
     section(connectionLog(id, signal, unlogged)),
     section(rights(device, signal)),
-    section(sessionsOf(device, signal)),
+    section(sessionsCard(id, t('nav.sessions'), signal)),
     section(waitingFor(id, signal)),
     ...contentCards.map((card) => section(card(device, signal))),
   ]);
@@ -97,6 +99,7 @@ export async function devicePage({ id, signal }) {
     );
   return make(
     'section',
+    folderLine(),
     make('div.head', make('h1', title, typeLabel(device.type)), actions),
     status,
     make(
@@ -271,13 +274,4 @@ function messages(device, signal) {
     ),
   );
   return make('section.card', head, body);
-}
-
-async function sessionsOf(device, signal) {
-  const place = make('div');
-  const read = async () => ({ ...(await get('/rookery/v1/sessions', { entityId: device.id }, signal)), staleSince });
-  await live(STATUS_EVERY_S, signal, read, ({ sessions }) =>
-    fill(place, staleSince || isOutdated ? make('p.soft', t('unknown')) : sessionRows(sessions, mayEndSessions())),
-  );
-  return make('section.card', make('h2', t('nav.sessions')), place);
 }

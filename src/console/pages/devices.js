@@ -11,7 +11,8 @@ import { ageNote } from '../parts/age.js';
 import { copyButton } from '../parts/copy.js';
 import { allMatching, exportDevices } from '../parts/device_export.js';
 import { importDevices } from '../parts/device_import.js';
-import { devicesById, queryIfSmall } from '../parts/device_lookup.js';
+import { devicesById, queryIfSmall, textSearch } from '../parts/device_lookup.js';
+import { folderNote, nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, segments } from '../parts/form.js';
 import { newDevice } from '../parts/new_device.js';
 import { failure, say } from '../parts/notice.js';
@@ -80,7 +81,7 @@ export async function devices({ query, signal }) {
   const ofRegistry =
     registries.length > 1 &&
     choice(
-      [['', t('devices.every_registry')], ...registries.map((each) => [each.id, nameOf(each)])],
+      [['', t('devices.every_registry')], ...registries.map((each) => [each.id, nameWithFolder(each)])],
       wanted.registryId,
       { 'aria-label': t('registry'), onchange: (event) => view.change({ registryId: event.target.value }) },
     );
@@ -184,13 +185,14 @@ function barCondition(countBy, value) {
   return `${subject} == ${text}`;
 }
 
-function countsCard({ counts, others }, { countBy, where, search, presence, silent, registryId }) {
+function countsCard({ counts, others, withoutValue }, { countBy, where, search, presence, silent, registryId }) {
   const rows = counts.map(({ value, devices: n }) => {
     const condition = (where && `(${where}) && `) + barCondition(countBy, value);
     const href = link('devices', { search, presence, silent, registryId, where: condition });
     return [make('code.cut', { title: value }, value || '""'), n, href];
   });
   if (others > 0) rows.push([make('span.soft', t('devices.other_values')), others]);
+  if (withoutValue > 0) rows.push([make('span.soft', t('devices.without_value')), withoutValue]);
   const max = Math.max(...rows.map(([, n]) => n));
   return make(
     'section.card',
@@ -235,8 +237,9 @@ class List {
 
   conditions() {
     const { search, presence, registryId, where, silent } = this.wanted;
-    if (!silent) return { search, presence, registryId, where };
-    return { search, presence, registryId, where: where ? `(${where}) && silent` : 'silent' };
+    const common = { ...textSearch(search), presence, registryId };
+    if (!silent) return { ...common, where };
+    return { ...common, where: where ? `(${where}) && silent` : 'silent' };
   }
 
   all(progress) {
@@ -417,7 +420,10 @@ const deviceTable = (found, view) =>
       {
         ...view.sortable('REGISTRY'),
         kind: 'plain',
-        cell: (each) => make('a', { href: pageOf('registry', each.registryId) }, each.registryName || each.registryId),
+        cell: ({ registryId, registryName }) => [
+          make('a', { href: pageOf('registry', registryId) }, registryName || registryId),
+          folderNote(registryId),
+        ],
       },
       { title: t('labels'), kind: 'wide', cell: (each) => labels(each.labels) },
       {

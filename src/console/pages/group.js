@@ -8,6 +8,7 @@ import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders } from '../kinds.js';
 import { idText } from '../parts/copy.js';
+import { folderLine } from '../parts/folders.js';
 import { groupActions, membership, ownerOf, unanswered } from '../parts/groups.js';
 import { live } from '../parts/poll.js';
 import { deleteButton, totalRows } from '../parts/queues.js';
@@ -62,7 +63,7 @@ export async function groupPage({ id, signal }) {
     );
   };
   await live(EVERY_S, signal, read, draw);
-  return make('section', heading, place);
+  return make('section', folderLine(), heading, place);
 }
 
 /** @param {Group} group */

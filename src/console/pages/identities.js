@@ -4,8 +4,9 @@ import { ApiError, change, get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
-import { nameOf, pageOf, spaces } from '../kinds.js';
+import { pageOf, spaces } from '../kinds.js';
 import { ask, openDialog } from '../parts/dialog.js';
+import { nameWithFolder } from '../parts/folders.js';
 import { field, form, mistake } from '../parts/form.js';
 import { authenticatorForm, issuerForm } from '../parts/identity_form.js';
 import { settingsList } from '../parts/output_keys.js';
@@ -92,7 +93,7 @@ function summary(kind, source, all) {
   const spaceLink = (id) => {
     const [registry, broker] = [all.registry, all.broker].map((spaces) => spaces.find((each) => each.id === id));
     const space = registry ?? broker;
-    return space ? make('a', { href: pageOf(registry ? 'registry' : 'broker', id) }, nameOf(space)) : id;
+    return space ? make('a', { href: pageOf(registry ? 'registry' : 'broker', id) }, nameWithFolder(space)) : id;
   };
   if (kind === 'authenticator') {
     return [

@@ -5,9 +5,10 @@ import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { setPageError } from '../freshness.js';
 import { t } from '../i18n.js';
-import { nameOf, pathOf, spaces } from '../kinds.js';
+import { pathOf, spaces } from '../kinds.js';
 import { findEntity } from '../parts/entity_lookup.js';
 import { feed } from '../parts/feed.js';
+import { nameWithFolder } from '../parts/folders.js';
 import { choice, field, form } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { publish } from '../parts/publish.js';
@@ -66,7 +67,7 @@ export async function messages({ query, signal }) {
     spellcheck: 'false',
   });
   const select = choice(
-    [...all.values()].map((each) => [each.id, nameOf(each)]),
+    [...all.values()].map((each) => [each.id, nameWithFolder(each)]),
     first,
     {
       onchange: () => {

@@ -10,7 +10,8 @@ import { loadSpaceFolders, pageOf, pageOfAny } from '../kinds.js';
 import { idText } from '../parts/copy.js';
 import { deadLetters } from '../parts/dead_letters.js';
 import { ask } from '../parts/dialog.js';
-import { nameText } from '../parts/names.js';
+import { folderLine } from '../parts/folders.js';
+import { nameText, visibleTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { outputKeys } from '../parts/output_keys.js';
 import { previewOutput, testOutput } from '../parts/output_trials.js';
@@ -75,7 +76,7 @@ export async function outputPage({ id, name, signal }) {
   draw();
   poll(EVERY_S, signal, refresh);
   freshness.addEventListener('outdated', () => body.contains(status) && draw(), { signal });
-  return make('section', head, body);
+  return make('section', folderLine(), head, body);
 }
 
 /**
@@ -129,7 +130,7 @@ function ignoredCard({ ignoredNames = [] }, registryId) {
     const href = pageOf(publisherId === registryId ? 'registry' : 'device', publisherId);
     const publisher = publisherId && [` · ${t('publisher')}: `, make('a.link', { href }, nameText(publisherId))];
     const source = make('span.soft', ' · ', when(time), publisher);
-    return make('li', make('div', make('code', name || '–'), source, make('p.soft', reason)));
+    return make('li', make('div', make('code', visibleTopic(name) || '–'), source, make('p.soft', reason)));
   });
   const hint = make('p.hint', t('output.ignored_names_hint'));
   return make('section.card', make('h2', t('output.ignored_names')), make('ul.rows', rows), hint);

@@ -1,10 +1,11 @@
 // Creates or edits an output. The preview and the connection test use the settings in the form, before they are saved.
 
 import { ApiError, change, get } from '../api.js';
-import { mayEdit, setPageSpaces } from '../caller.js';
+import { folderOf, mayEdit, setPageFolder, setPageSpaces } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
-import { nameOf, spaces } from '../kinds.js';
+import { spaces } from '../kinds.js';
+import { folderLine, nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, mistake } from '../parts/form.js';
 import { outputForm, settingsOf } from '../parts/output_form.js';
 import { outputSample } from '../parts/output_sample.js';
@@ -28,7 +29,10 @@ export async function outputEditor({ id, name, query, signal }) {
   if (name) {
     const stored = await get(outputPath({ spaceId: id, name }), {}, signal);
     const lead = make('p.lead', t('editor.edit_lead', { space: spaceOf(stored) }));
-    return make('section', head, lead, editor(stored, { nodes: [], read: () => stored }, everything, signal));
+    setPageFolder(folderOf(id), signal);
+    /** @type {IdentityInputs} */
+    const inputs = { nodes: [], read: () => stored };
+    return make('section', folderLine(), head, lead, editor(stored, inputs, everything, signal));
   }
   const all = [...registries, ...brokers].filter((space) => mayEdit(space.id));
   if (all.length === 0) return make('section', head, empty(t('messages.no_space'), t('editor.no_space')));
@@ -42,7 +46,7 @@ export async function outputEditor({ id, name, query, signal }) {
  * @returns {IdentityInputs}
  */
 function identityInputs(all, preferred) {
-  const options = new Map(all.map((each) => [each.id, nameOf(each)]));
+  const options = new Map(all.map((each) => [each.id, nameWithFolder(each)]));
   if (preferred && !options.has(preferred)) options.set(preferred, preferred);
   const space = choice([...options], preferred ?? all[0].id);
   const name = make('input', { type: 'text', autocomplete: 'off', spellcheck: 'false' });

@@ -5,7 +5,9 @@ import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { number } from '../format.js';
 import { t } from '../i18n.js';
+import { loadSpaceFolders } from '../kinds.js';
 import { command } from '../parts/copy.js';
+import { folderNote } from '../parts/folders.js';
 import { OUTPUTS_PATH, oldestOf, outputLink, outputTroubles, spaceOf, stateOf, unanswered } from '../parts/outputs.js';
 import { live } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
@@ -23,6 +25,7 @@ export async function outputs({ query, signal }) {
   const place = make('div.stack');
   const spaceId = query.get('space');
   const read = async () => ({ ...(await get(OUTPUTS_PATH, { spaceId }, signal)), isStale: Boolean(staleSince) });
+  await loadSpaceFolders(signal);
   await live(EVERY_S, signal, read, (/** @type {Found} */ found) => fill(place, rows(found, Boolean(spaceId))));
   return make(
     'section',
@@ -85,7 +88,10 @@ const twoLines = (first, second) => make('div', first, second && make('p.hint.br
 /** @param {Output[]} found */
 function outputTable(found) {
   /** @param {Output} output */
-  const name = (output) => twoLines(make('a', { href: outputLink(output) }, output.name), spaceOf(output));
+  const name = (output) => [
+    twoLines(make('a', { href: outputLink(output) }, output.name), spaceOf(output)),
+    folderNote(output.spaceId),
+  ];
   /** @param {Output} output */
   const state = ({ status }) => twoLines(stateOf(status), status.problem);
   /** @type {{title: string, kind?: string, cell: (output: Output) => unknown}[]} */

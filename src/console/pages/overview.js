@@ -14,6 +14,7 @@ import { sparkline } from '../parts/chart.js';
 import { consequenceList } from '../parts/consequences.js';
 import { queryIfSmall } from '../parts/device_lookup.js';
 import { firstSteps } from '../parts/first_steps.js';
+import { folderRemark } from '../parts/folders.js';
 import { historyCharts } from '../parts/history.js';
 import { section } from '../parts/notice.js';
 import { watchOutputTroubles } from '../parts/outputs.js';
@@ -186,8 +187,9 @@ async function recentlyLost(signal) {
   const query = { presence: 'OFFLINE', type: 'device', order: 'LATEST', pageSize: SHOWN };
   const draw = ({ devices, total }, age) => {
     const lost = devices.filter(({ since }) => since && Date.now() - new Date(since) < RECENT_MS);
-    const rows = lost.map(({ id, name, since }) => {
-      return make('li', make('a', { href: pageOf('device', id) }, name || id), make('span.soft', when(since)));
+    const rows = lost.map(({ id, name, since, registryId }) => {
+      const device = make('a', { href: pageOf('device', id) }, name || id);
+      return make('li', device, make('span.soft', when(since), folderRemark(registryId)));
     });
     const all = make('a', { href: link('devices', { presence: 'OFFLINE' }) }, t('overview.all_offline', { n: total }));
     if (age && !rows.length) rows.push(make('li.soft', t('overview.none_lost')));
@@ -212,11 +214,12 @@ async function endingSoon(signal) {
   const place = make('div');
   const read = () => get('/rookery/v1/certificates', { endsWithinS: SOON_S, pageSize: SHOWN }, signal);
   await live(LISTS_EVERY_S, signal, read, ({ certificates, total }) => {
-    const rows = certificates.map(({ entityType, entityId, entityName, details: { endsTime } }) => {
+    const rows = certificates.map(({ entityType, entityId, entityName, spaceId, details: { endsTime } }) => {
       const isOver = new Date(endsTime) < Date.now();
       const owner = make('a', { href: pageOf(entityType, entityId) }, entityName || entityId);
       const end = pieces(isOver ? 'certificate.ended' : 'certificate.ends_soon', { time: when(endsTime) });
-      return make('li', make('div', make(`span.dot.${isOver ? 'bad' : 'warn'}`), owner), make('span.soft', end));
+      const dot = make(`span.dot.${isOver ? 'bad' : 'warn'}`);
+      return make('li', make('div', dot, owner), make('span.soft', end, folderRemark(spaceId)));
     });
     const all = make('a', { href: link('certificates', { view: 'soon' }) }, t('certificates.count', { n: total }));
     fill(place, list(t('overview.ending'), rows, make('p', all)));

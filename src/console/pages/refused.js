@@ -9,6 +9,7 @@ import { KINDS, loadSpaceFolders, pageOf } from '../kinds.js';
 import { advice } from '../parts/advice.js';
 import { unblock } from '../parts/authorities.js';
 import { ask } from '../parts/dialog.js';
+import { folderRemark } from '../parts/folders.js';
 import { newDevice } from '../parts/new_device.js';
 import { say } from '../parts/notice.js';
 import { live } from '../parts/poll.js';
@@ -98,7 +99,7 @@ function client(each) {
       each.entityType && make('p.strong', make('a', { href: entityPage(each) }, each.entityName || each.entityId)),
       make('p.strong.sentence-case', withCode(problem)),
       remedy && make('p', advice(remedy, { deviceId, registryId: each.registryId })),
-      make('p.soft', t('refused.attempts', { n: attempts }), ' · ', when(at)),
+      make('p.soft', t('refused.attempts', { n: attempts }), ' · ', when(at), folderRemark(each.registryId)),
       make(
         'dl.inline',
         about.map(([name, value]) =>

@@ -6,8 +6,9 @@ import { fill, make } from '../dom.js';
 import { exact, number, when } from '../format.js';
 import { knows, t } from '../i18n.js';
 import { parse, written } from '../json.js';
-import { nameOf, pageOf, pathOf } from '../kinds.js';
+import { countFolders, nameOf, pageOf, pathOf } from '../kinds.js';
 import { ask } from '../parts/dialog.js';
+import { folderLine } from '../parts/folders.js';
 import { choice } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
@@ -245,7 +246,7 @@ const summary = (rollout) => [
 /** @param {{id: string, name: string, signal: AbortSignal, kept: object}} page */
 export async function rolloutPage({ id, name, signal, kept }) {
   const path = rolloutPath(id, name);
-  const registry = await get(pathOf('registry', id), {}, signal);
+  const [registry] = await Promise.all([get(pathOf('registry', id), {}, signal), countFolders(signal)]);
   setPageFolder(registry.folderId, signal);
   const heading = make('h1', name);
   const [actions, status, trouble] = [make('div.actions'), make('div.stack'), make('div')];
@@ -286,5 +287,5 @@ export async function rolloutPage({ id, name, signal, kept }) {
   await read();
   poll(EVERY_S, signal, read);
   const cards = [waves, devices.node, recovery, settings];
-  return make('section.rollout', make('div.head', heading, actions), trouble, status, cards);
+  return make('section.rollout', folderLine(), make('div.head', heading, actions), trouble, status, cards);
 }

@@ -7,6 +7,7 @@ import { number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { parse, written } from '../json.js';
 import { nameOf, pageOf, spaces } from '../kinds.js';
+import { folderNote, nameWithFolder } from '../parts/folders.js';
 import { choice } from '../parts/form.js';
 import { live } from '../parts/poll.js';
 import { newRollout } from '../parts/rollout_form.js';
@@ -62,7 +63,10 @@ const columns = (names) => [
   {
     title: t('name'),
     kind: 'main',
-    cell: ({ registryId, name }) => make('a', { href: rolloutLink(registryId, name), title: name }, name),
+    cell: ({ registryId, name }) => [
+      make('a', { href: rolloutLink(registryId, name), title: name }, name),
+      folderNote(registryId),
+    ],
   },
   { title: t('status'), kind: 'plain', cell: stateLabel },
   { title: t('rollout.wave'), kind: 'whole', cell: ({ wave, waves }) => `${wave} / ${waves.length}` },
@@ -96,7 +100,8 @@ export async function rollouts({ query, signal }) {
   /** @param {Rollout[]} found */
   const draw = (found) => fill(place, found.length ? table(t('nav.rollouts'), columns(names), found) : none);
   await live(EVERY_S, signal, () => readAll(shown, signal), draw);
-  const filter = choice([...(offersAll ? [['', t('devices.every_registry')]] : []), ...names], registryId, {
+  const options = registries.map((registry) => [registry.id, nameWithFolder(registry)]);
+  const filter = choice([...(offersAll ? [['', t('devices.every_registry')]] : []), ...options], registryId, {
     'aria-label': t('registry'),
     onchange: () => go('rollouts', { registryId: filter.value }),
   });

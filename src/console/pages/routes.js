@@ -3,17 +3,20 @@
 import { get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
-import { nameOf, pageOf, spaces } from '../kinds.js';
+import { pageOf, spaces } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { findEntity, withDeviceId } from '../parts/entity_lookup.js';
+import { nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, mistake } from '../parts/form.js';
 import { namedTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
+import { outputLink } from '../parts/outputs.js';
 import { empty, table } from '../parts/table.js';
 import { link, note } from '../router.js';
 
 /** @typedef {Record<string, string>} Target */
-/** @typedef {{canonicalTopic: string, permanent: boolean, targets: Target[], total: number}} Routes */
+/** @typedef {{canonicalTopic: string, permanent: boolean, targets: Target[], total: number}} Subscribers */
+/** @typedef {Subscribers & {outputs?: string[]}} Routes */
 
 /** Only the device itself can publish on these topics. */
 const DEVICE_TOPIC = /^\$devices\/([^/]+)\/(?:events|state)(?:\/|$)/;
@@ -39,17 +42,31 @@ const COLUMNS = [
   { title: t('node'), cell: ({ node, group }) => node || (group ? '–' : t('offline')) },
 ];
 
-/** @param {Routes} routes */
-const recipients = ({ canonicalTopic, permanent, targets, total }) => [
+/**
+ * @param {string[]} names
+ * @param {string} spaceId
+ */
+function outputCard(names, spaceId) {
+  const rows = names.map((name) => make('li', make('a.link', { href: outputLink({ spaceId, name }) }, name)));
+  return make('section.card', make('h2', t('nav.outputs')), make('ul.rows', rows), make('p.hint', t('routes.outputs')));
+}
+
+/**
+ * @param {Routes} routes
+ * @param {string} spaceId
+ */
+const recipients = ({ canonicalTopic, permanent, targets, total, outputs = [] }, spaceId) => [
   make(
     'p',
     { role: 'status' },
-    make('span.strong', t('routes.count', { n: total })),
+    make('span.strong', t('routes.count', { n: total + outputs.length })),
     [' · ', namedTopic(canonicalTopic)],
     permanent && ` · ${t('routes.stored')}`,
   ),
-  total > 0 ? table(t('nav.routes'), COLUMNS, targets) : empty(t('routes.none'), ''),
+  total > 0 && table(t('nav.routes'), COLUMNS, targets),
+  total + outputs.length === 0 && empty(t('routes.none'), ''),
   total > targets.length && make('p.hint', t('sessions.more', { n: targets.length })),
+  outputs.length > 0 && outputCard(outputs, spaceId),
 ];
 
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
@@ -65,13 +82,12 @@ export async function routes({ query, signal }) {
     const topic = await withDeviceId(typed, space, signal);
     const sender = await findEntity(publisher || topic.match(DEVICE_TOPIC)?.[1] || '', 'publisher', signal, space);
     const found = await get('/rookery/v1/routes', { entityId: sender?.id ?? space, topic }, signal);
-    const outputs = make('a', { href: link('outputs', { space }) }, t('outputs.of_space'));
     const age = ageNote(() => controls.requestSubmit());
-    fill(place, recipients(found), make('p.hint', t('routes.outputs'), ' ', outputs), age);
+    fill(place, recipients(found, space), age);
   };
   const space = (all.find(({ id }) => id === query.get('space')) ?? all[0]).id;
   const [topic, publisher] = [query.get('topic') ?? '', query.get('publisher') ?? ''];
-  const options = all.map((each) => [each.id, nameOf(each)]);
+  const options = all.map((each) => [each.id, nameWithFolder(each)]);
   /** @type {HTMLFormElement} */
   const controls = form(
     { action: t('routes.find'), inline: true, act },

@@ -1,12 +1,15 @@
 // The results of the search box: whatever has a name, ID, client ID or address. The API applies roles and folders.
 
 import { get } from '../api.js';
-import { maySeeCluster } from '../caller.js';
+import { folderOf, folderText, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { language, t } from '../i18n.js';
-import { nameOf, pageOf } from '../kinds.js';
+import { loadSpaceFolders, nameOf, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
+import { clientQuery, sessionPage } from '../parts/client_search.js';
+import { textSearch } from '../parts/device_lookup.js';
+import { visibleTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { pause } from '../parts/poll.js';
 import { empty } from '../parts/table.js';
@@ -57,6 +60,9 @@ function row(href, title, ...details) {
   return make('li', make('div', make('a.link.strong', { href }, title), make('p.soft', line)));
 }
 
+/** @param {string} spaceId */
+const folderIn = (spaceId) => folderText(folderOf(spaceId));
+
 /** @type {(read: Read, text: string) => Promise<Results>} */
 async function exactMatches(read, text) {
   const { resources = [] } = text.length > NAME_CHARACTERS_MAX ? {} : await read('resources', { nameOrId: text });
@@ -69,21 +75,27 @@ async function exactMatches(read, text) {
 
 /** @type {(read: Read, text: string) => Promise<Results>} */
 async function similarDevices(read, text) {
-  const { devices, nextPageToken } = await read('devices', { search: text, skipTotal: true, pageSize: SHOWN });
+  const { devices, nextPageToken } = await read('devices', { ...textSearch(text), skipTotal: true, pageSize: SHOWN });
   /** @type {Entry[]} */
   const others = devices.filter((/** @type {Entry} */ { id, name }) => id !== text && name !== text);
-  const rows = others.map((it) => row(pageOf('device', it.id), nameOf(it), it.registryName || it.registryId, it.id));
+  const rows = others.map((it) =>
+    row(pageOf('device', it.id), nameOf(it), it.registryName || it.registryId, folderIn(it.registryId), it.id),
+  );
   return { rows, more: nextPageToken && link('devices', { search: text }) };
 }
 
-/** @type {(read: Read, query: {clientIdPrefix?: string, address?: string, offline?: boolean}) => Promise<Results>} */
-async function matchingSessions(read, query) {
-  const { sessions, nextPageToken } = await read('sessions', { ...query, pageSize: SHOWN });
+/** @type {(read: Read, query: {client?: string, address?: string, offline?: boolean}) => Promise<Results>} */
+async function matchingSessions(read, { client = '', address, offline }) {
+  const query = { ...clientQuery(client), address, offline, pageSize: SHOWN };
+  const { sessions, nextPageToken } = await sessionPage((page) => read('sessions', page), query);
+  const view = offline && 'offline';
   /** @param {Entry} it */
-  const sessionRow = (it) =>
-    row(pageOf(it.entityType, it.entityId), it.entityName || it.entityId, it.clientId, it.address, it.node);
-  const filters = { client: query.clientIdPrefix, address: query.address, view: query.offline && 'offline' };
-  return { rows: sessions.map(sessionRow), more: nextPageToken && link('sessions', filters) };
+  const sessionRow = (it) => {
+    const owner = make('a', { href: pageOf(it.entityType, it.entityId) }, it.entityName || it.entityId);
+    const href = link('sessions', { client: it.clientId, entity: it.entityId, view });
+    return row(href, visibleTopic(it.clientId || it.id), owner, folderIn(it.spaceId), it.address, it.node);
+  };
+  return { rows: sessions.map(sessionRow), more: nextPageToken && link('sessions', { client, address, view }) };
 }
 
 /** @type {(read: Read, text: string) => Promise<Results>} */
@@ -101,8 +113,8 @@ async function rejections(read, text) {
 /** @param {Results} results */
 function resultList({ rows, more, silentNodes: nodes = [] }) {
   const gap = nodes.length > 0 && make('p.warning', t('silent_nodes', { nodes: nodes.join(', '), n: nodes.length }));
-  if (!rows.length) return gap;
-  return [gap, make('ul.rows', rows), more && make('p', make('a', { href: more }, t('search.all')))];
+  if (!rows.length && !more) return gap;
+  return [gap, rows.length > 0 && make('ul.rows', rows), more && make('p', make('a', { href: more }, t('search.all')))];
 }
 
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
@@ -115,12 +127,13 @@ export async function search({ query, signal }) {
     [t('search.exact'), () => exactMatches(read, text)],
     address && [t('search.from', { address }), () => matchingSessions(read, { address })],
     [t('nav.devices'), () => similarDevices(read, text)],
-    [t('nav.sessions'), () => matchingSessions(read, { clientIdPrefix: text })],
-    [t('search.offline'), () => matchingSessions(read, { clientIdPrefix: text, offline: true })],
+    [t('nav.sessions'), () => matchingSessions(read, { client: text })],
+    [t('search.offline'), () => matchingSessions(read, { client: text, offline: true })],
     maySeeCluster() && [t('nav.refused'), () => rejections(read, address ?? text)],
   ];
   const [status, results] = [make('div', make('p.hint', { role: 'status' }, t('search.running'))), make('div.stack')];
   const run = async () => {
+    await loadSpaceFolders(signal);
     for (const [title, find] of sources.filter(Boolean)) {
       const content = await find().then(resultList, failure);
       if (content) results.append(make('section.card', make('h2', title), content));

@@ -7,6 +7,8 @@ import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
+import { clientQuery, hasClientPart, sessionPage } from '../parts/client_search.js';
+import { folderNote, folderRemark } from '../parts/folders.js';
 import { choice, segments } from '../parts/form.js';
 import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
@@ -25,10 +27,10 @@ const VIEWS = ['connected', 'traffic', 'offline', 'queues'];
 
 export async function sessions({ query, signal, kept: visit }) {
   const place = make('div.stack');
-  let prefix = query.get('client') ?? '';
+  let typed = query.get('client') ?? '';
   let view = VIEWS.find((known) => known === query.get('view')) ?? VIEWS[0];
   let trail = visit.trail ?? [''];
-  const address = query.get('address') ?? '';
+  const [address, entityId] = [query.get('address') ?? '', query.get('entity') ?? ''];
   const order = choice(
     MEASURES.map((measure) => [measure.order, `${t('traffic.order')}: ${measure.title}`]),
     (MEASURES.find((measure) => measure.order === query.get('order')) ?? MEASURES[0]).order,
@@ -45,20 +47,20 @@ export async function sessions({ query, signal, kept: visit }) {
     order.hidden = view !== 'traffic';
     // A search can visit every session, so only the user repeats it.
     const present = async (read, content) => {
-      if (!prefix && !address) return live(EVERY_S, both, read, (answer) => fill(place, content(answer)));
+      if (!typed && !address) return live(EVERY_S, both, read, (answer) => fill(place, content(answer)));
       const [answer, age] = [await read(), ageNote(() => again(trail))];
       return keepingFocus(() => fill(place, age, content(answer)));
     };
     if (view === 'traffic') {
-      const request = { order: order.value, clientIdPrefix: prefix, pageSize: SHOWN };
+      const request = { order: order.value, ...clientQuery(typed), entityId, pageSize: SHOWN };
       const busiest = () => get('/rookery/v1/sessions', request, both);
-      return present(busiest, (answer) => trafficRows(answer, request));
+      return present(busiest, (answer) => trafficRows(answer, request.order, typed));
     }
     const pageToken = trail.at(-1);
-    const read = () =>
-      isLive ? found(prefix, address, pageToken, both) : findKept(view, { prefix, pageToken }, both);
-    const draw = (answer) => (isLive ? rows(answer, prefix || address, watch) : kept(view, answer, prefix, watch));
-    const turn = (wanted) => again(wanted).then(() => scrollTo(0, 0));
+    const wanted = { search: typed, entityId, pageToken };
+    const read = () => (isLive ? found({ ...wanted, address }, both) : findKept(view, wanted, both));
+    const draw = (answer) => (isLive ? rows(answer, typed || address, watch) : kept(view, answer, typed, watch));
+    const turn = (tokens) => again(tokens).then(() => scrollTo(0, 0));
     await present(read, (answer) => [draw(answer), pager(trail, answer.next, turn)]);
   };
   const again = (wanted = ['']) => {
@@ -66,7 +68,7 @@ export async function sessions({ query, signal, kept: visit }) {
     if (signal.aborted) return undefined;
     trail = visit.trail = wanted;
     const sorting = view === 'traffic' && order.value;
-    note('sessions', { client: prefix, address, view: view === VIEWS[0] ? '' : view, order: sorting });
+    note('sessions', { client: typed, address, entity: entityId, view: view !== VIEWS[0] && view, order: sorting });
     return watch().catch((error) => error.name !== 'AbortError' && fill(place, failure(error)));
   };
   const views = segments({
@@ -83,7 +85,7 @@ export async function sessions({ query, signal, kept: visit }) {
   let typing;
   const search = make('input', {
     type: 'search',
-    value: prefix,
+    value: typed,
     placeholder: t('sessions.search'),
     'aria-label': t('sessions.search'),
     'aria-keyshortcuts': '/',
@@ -92,40 +94,43 @@ export async function sessions({ query, signal, kept: visit }) {
     oninput: () => {
       clearTimeout(typing);
       typing = setTimeout(() => {
-        prefix = search.value.trim();
+        typed = search.value.trim();
         again();
       }, TYPING_MS);
     },
   });
   const all = make('a', { href: link('sessions') }, t('sessions.all'));
-  const bar = make('div.bar', search, address ? [make('span', t('search.from', { address })), all] : [views, order]);
+  const filters = address ? [make('span', t('search.from', { address })), all] : [views, order];
+  const bar = make('div.bar', search, filters, entityId && [make('span.soft', t('sessions.of_one')), all]);
   return make('section', make('h1', t('nav.sessions')), lead, bar, place);
 }
 
-const kept = (view, answer, prefix, refresh) => [
+const kept = (view, answer, typed, refresh) => [
   answer.groups.length > 0 && groupTable(answer.groups, refresh),
-  keptTable(view, answer, prefix !== '', refresh),
+  keptTable(view, answer, typed !== '', refresh),
 ];
 
-async function found(prefix, address, pageToken, signal) {
+async function found({ search, address, entityId, pageToken }, signal) {
+  const read = (query) => get('/rookery/v1/sessions', query, signal);
   const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([
-    maySeeCluster() && !pageToken && !address
+    maySeeCluster() && !pageToken && !address && !entityId
       ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal)
       : { backlogs: [], silentNodes: [] },
-    get('/rookery/v1/sessions', { clientIdPrefix: prefix, address, pageSize: SHOWN, pageToken }, signal),
+    sessionPage(read, { ...clientQuery(search), address, entityId, pageSize: SHOWN, pageToken }),
   ]);
-  const behind = backlogs.filter(({ session }) => session.clientId.startsWith(prefix));
+  const behind = backlogs.filter(({ session }) => hasClientPart(session.clientId, search));
   const known = new Set(behind.map(({ session }) => session.id));
   const others = all.filter(({ id }) => !known.has(id)).map((session) => ({ session }));
   return { entries: [...behind, ...others], next: nextPageToken, silentNodes, staleSince };
 }
 
-function rows({ entries, silentNodes }, prefix, ended) {
-  if (!entries.length) return empty(t(prefix ? 'sessions.none_found' : 'sessions.none'));
+function rows({ entries, silentNodes }, typed, ended) {
+  if (!entries.length) return empty(t(typed ? 'sessions.none_found' : 'sessions.none'));
   const isBehind = entries.some(({ queues }) => queues);
+  const owner = ({ session }) => [clientOf(session), folderNote(session.spaceId)];
   const end = ({ session }) => mayEndSessions(session.spaceId) && endButton(session, ended);
   const columns = [
-    { title: t('sessions.client'), kind: 'main', cell: ({ session }) => clientOf(session) },
+    { title: t('sessions.client'), kind: 'main', cell: owner },
     { title: 'Client ID', cell: ({ session }) => make('code.cut', session.clientId) },
     isBehind && { title: t('sessions.waiting'), kind: 'number', cell: ({ queues }) => bytes(queues?.bytes ?? 0) },
     isBehind && {
@@ -149,15 +154,17 @@ function rows({ entries, silentNodes }, prefix, ended) {
 
 /**
  * @param {{sessions: object[], silentNodes: string[]}} answer
- * @param {{order: string, clientIdPrefix: string}} request
+ * @param {string} order
+ * @param {string} search
  */
-function trafficRows({ sessions: busiest, silentNodes }, { order, clientIdPrefix }) {
+function trafficRows({ sessions: busiest, silentNodes }, order, search) {
   const traceLink = ({ session: { entityId: entity, clientId: client, entityType, spaceId } }) => {
     // A device may come back with another client ID.
     const href = link('trace', { entity, client: entityType !== 'device' && client });
     return mayReadMessages(spaceId) && make('a.button.small', { href }, t('nav.trace'));
   };
-  const connection = ({ clientId, node }) => make('p.soft', clientId && `${clientId} · `, node);
+  const connection = ({ clientId, node, spaceId }) =>
+    make('p.soft', clientId && `${clientId} · `, node, folderRemark(spaceId));
   const columns = [
     { title: t('sessions.client'), kind: 'main', cell: ({ session }) => [clientOf(session), connection(session)] },
     ...trafficColumns(order),
@@ -169,7 +176,7 @@ function trafficRows({ sessions: busiest, silentNodes }, { order, clientIdPrefix
       make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
     entries.length
       ? make('div.traffic', table(t('nav.sessions'), columns, entries))
-      : empty(t(clientIdPrefix ? 'sessions.none_found' : 'sessions.none')),
+      : empty(t(search ? 'sessions.none_found' : 'sessions.none')),
   ];
 }
 

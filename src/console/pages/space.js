@@ -6,12 +6,13 @@ import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
 import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
-import { nameOf, pathOf } from '../kinds.js';
+import { countFolders, nameOf, pathOf } from '../kinds.js';
 import { authoritiesCard, expiredCertificatesCard } from '../parts/authorities.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
 import { ask } from '../parts/dialog.js';
 import { edit, remove } from '../parts/entity_actions.js';
+import { folderLine } from '../parts/folders.js';
 import { historyCharts } from '../parts/history.js';
 import { connectionLog } from '../parts/log.js';
 import { failure, section } from '../parts/notice.js';
@@ -19,6 +20,7 @@ import { labels } from '../parts/pairs.js';
 import { keepingFocus, live, poll } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { rules } from '../parts/rules.js';
+import { sessionsCard } from '../parts/session_rows.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
 import { silentAfterCard } from '../parts/silent_after.js';
 import { facts } from '../parts/table.js';
@@ -43,7 +45,7 @@ export async function spacePage(kind, { id, signal }) {
   const ofRegistry = [silentAfterCard, mailboxSettings, refusedPublish, topicSettingsCard, expiredCertificatesCard];
   const cards = (path, builders) => section(settingCards(path, builders, id, signal));
   const settingsPath = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
-  const [access, log, special, persistent, settings, counts, authorities] = await Promise.all([
+  const [access, log, special, persistent, settings, counts, authorities, clients] = await Promise.all([
     section(credentials(kind, entity, signal)),
     section(connectionLog(id, signal)),
     isRegistry ? section(rules(id, signal)) : cards(retainedPath(id), [retained]),
@@ -51,9 +53,12 @@ export async function spacePage(kind, { id, signal }) {
     cards(settingsPath, isRegistry ? ofRegistry : [refusedPublish]),
     isRegistry && section(deviceCounts(id, signal)),
     isRegistry && section(authoritiesCard(id, signal)),
+    section(sessionsCard(id, t(isRegistry ? 'space.backends' : 'space.clients'), signal)),
+    countFolders(signal),
   ]);
   return make(
     'section',
+    folderLine(),
     make('div.head', heading, actions),
     disabled,
     counts,
@@ -61,7 +66,7 @@ export async function spacePage(kind, { id, signal }) {
     make(
       'div.columns.main',
       make('div', special, authorities, persistent, log),
-      make('div', details, access, settings),
+      make('div', details, clients, access, settings),
     ),
   );
 }

@@ -5,10 +5,11 @@ import { mayEdit, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { pieces, t } from '../i18n.js';
-import { nameOf, spaces } from '../kinds.js';
+import { spaces } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { ask } from '../parts/dialog.js';
 import { withDeviceId } from '../parts/entity_lookup.js';
+import { nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, mistake } from '../parts/form.js';
 import { deviceNames, mayBeDevice, namedTopic, visibleTopic } from '../parts/names.js';
 import { failure, say } from '../parts/notice.js';
@@ -48,7 +49,7 @@ export async function topics({ query, signal, kept }) {
     spellcheck: 'false',
   });
   const select = choice(
-    all.map((each) => [each.id, nameOf(each)]),
+    all.map((each) => [each.id, nameWithFolder(each)]),
     first.id,
     {
       onchange: () => {

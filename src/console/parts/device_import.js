@@ -11,6 +11,7 @@ import { runBatch } from './batch.js';
 import { certificatesOf } from './certificate.js';
 import { openDialog } from './dialog.js';
 import { download } from './download.js';
+import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake } from './form.js';
 import { labels } from './pairs.js';
 import { newPassword } from './password.js';
@@ -121,7 +122,7 @@ export function importDevices(registries, registryId, refresh) {
   const encodings = ENCODINGS.map((name) => [name, name === 'utf-8' ? 'UTF-8, UTF-16' : name]);
   const encoding = choice(encodings, ENCODINGS[0], { onchange: look });
   const registry = choice(
-    registries.map((each) => [each.id, nameOf(each)]),
+    registries.map((each) => [each.id, nameWithFolder(each)]),
     registryId || registries[0].id,
     { onchange: look },
   );

@@ -1,6 +1,7 @@
 // Reads devices without a scan of the fleet, so that a page can repeat the request.
 
 import { get } from '../api.js';
+import { hasSearchOptions } from '../caller.js';
 
 /** @typedef {import('./device_export.js').Summary} Summary */
 
@@ -35,3 +36,9 @@ export async function queryIfSmall(query, signal) {
   const ids = all.devices.map((/** @type {Summary} */ { id }) => id);
   return ids.length ? get(PATH, { ...query, ids }, signal) : all;
 }
+
+/**
+ * The request parameters for a typed text. A short word must not match the random characters of a generated ID.
+ * @param {string} search
+ */
+export const textSearch = (search) => (search && hasSearchOptions ? { search, skipShortIdMatches: true } : { search });

@@ -1,5 +1,6 @@
 // Dialogs, and questions before something is lost.
 
+import { clusterName, folderOf, folderText, pageFolder } from '../caller.js';
 import { freshId, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { icon } from './icons.js';
@@ -7,8 +8,17 @@ import { failure } from './notice.js';
 
 const open = new Set();
 
+/**
+ * The line that says which cluster and folders a dialog affects, if there is a choice.
+ * @param {(string | undefined)[]} folders
+ */
+function scopeLine(folders) {
+  const parts = [clusterName && t('cluster.named', { name: clusterName }), folderText(folders)].filter(Boolean);
+  return parts.length > 0 ? make('p.scope', parts.join(' · ')) : '';
+}
+
 /** Shows a dialog. `build` makes its content and gets the function that closes it. */
-export function openDialog(title, build, { wide = false } = {}) {
+export function openDialog(title, build, { wide = false, folders = [pageFolder()] } = {}) {
   // A second click came before the first one had its dialog.
   const present = [...open].find((each) => each.querySelector('h2').textContent === title);
   if (present) return present;
@@ -17,6 +27,7 @@ export function openDialog(title, build, { wide = false } = {}) {
   const close = () => dialog.close();
   dialog.append(
     make('h2', { id, tabindex: '-1' }, title),
+    scopeLine(folders),
     build(close),
     // The last one, so that the first field gets the focus.
     make('button.quiet.close', { 'aria-label': t('close'), onclick: close }, icon('close')),
@@ -39,9 +50,12 @@ export function closeDialogs() {
   for (const dialog of [...open]) dialog.close();
 }
 
-/** Asks before `act`, whose error is shown in the dialog. The button says what will happen. */
-export function ask({ title, text, action, act, danger = true }) {
-  openDialog(title, (close) => {
+/**
+ * Asks before `act`, whose error is shown in the dialog. The button says what will happen. On a page that spans folders,
+ * `spaceId` is the registry or broker namespace that is affected.
+ */
+export function ask({ title, text, action, act, danger = true, spaceId = '' }) {
+  const build = (close) => {
     const place = make('div');
     const button = make(danger ? 'button.button.danger' : 'button.button.primary', action);
     button.addEventListener('click', async () => {
@@ -56,5 +70,6 @@ export function ask({ title, text, action, act, danger = true }) {
     });
     const cancel = make('button.button', { onclick: close }, t('cancel'));
     return make('div', make('p', text), place, make('div.actions', cancel, button));
-  });
+  };
+  openDialog(title, build, { folders: [folderOf(spaceId)] });
 }

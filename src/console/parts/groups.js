@@ -6,6 +6,7 @@ import { bytes, number, when } from '../format.js';
 import { t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
 import { link } from '../router.js';
+import { folderNote } from './folders.js';
 import { queueButtons, silence } from './queues.js';
 import { table } from './table.js';
 
@@ -65,7 +66,11 @@ export function groupTable(groups, refresh) {
   const ofQueue = (read) => (group) => (group.queue ? read(group.queue) : '–');
   /** @type {{title: string, kind?: string, cell: (group: Group) => unknown}[]} */
   const columns = [
-    { title: t('group'), kind: 'main', cell: ({ id, name }) => make('a', { href: link(`groups/${id}`) }, name) },
+    {
+      title: t('group'),
+      kind: 'main',
+      cell: ({ id, name, spaceId }) => [make('a', { href: link(`groups/${id}`) }, name), folderNote(spaceId)],
+    },
     { title: t('group.filter'), cell: ({ topicFilter }) => make('code.cut', { title: topicFilter }, topicFilter) },
     { title: t('sessions.client'), kind: 'wide', cell: ownerOf },
     { title: t('group.members'), cell: membership },

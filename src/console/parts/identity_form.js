@@ -2,7 +2,7 @@
 
 import { freshId, make } from '../dom.js';
 import { t } from '../i18n.js';
-import { nameOf } from '../kinds.js';
+import { nameWithFolder } from './folders.js';
 import { choice, field } from './form.js';
 import { Inputs, put, take } from './output_settings.js';
 import { pairs } from './pairs.js';
@@ -38,7 +38,7 @@ class IdentityInputs extends Inputs {
    */
   space(kind, all) {
     const label = t(kind === 'registry' ? 'registry' : 'identity.broker');
-    return this.choose(kind, label, all[kind].map((each) => [each.id, `${nameOf(each)} (${each.id})`]));
+    return this.choose(kind, label, all[kind].map((each) => [each.id, `${nameWithFolder(each)} (${each.id})`]));
   }
 
   /**

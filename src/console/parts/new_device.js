@@ -8,6 +8,7 @@ import { certificateField, certificatesOf } from './certificate.js';
 import { secret } from './credentials.js';
 import { openDialog } from './dialog.js';
 import { firstMessage } from './first_message.js';
+import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake, segments } from './form.js';
 import { newPassword } from './password.js';
 import { createResource, usernameField } from './username.js';
@@ -85,7 +86,7 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
       name: 'registryId',
       hint: t('new_device.registry_hint'),
       control: choice(
-        registries.map((each) => [each.id, nameOf(each)]),
+        registries.map((each) => [each.id, nameWithFolder(each)]),
         registryId || registries[0].id,
       ),
     }),

@@ -1,11 +1,13 @@
 // What the pages of outputs and the overview share: addresses, the state in a word, and what needs attention.
 
 import { get, staleSince } from '../api.js';
+import { folderOf } from '../caller.js';
 import { make } from '../dom.js';
 import { duration } from '../format.js';
 import { isOutdated } from '../freshness.js';
 import { knows, t } from '../i18n.js';
 import { link } from '../router.js';
+import { nameWithFolder } from './folders.js';
 import { pause, poll } from './poll.js';
 import { silence } from './queues.js';
 
@@ -76,11 +78,14 @@ const COMPLAINTS = {
 export const outputPath = ({ spaceId, name }) =>
   `/rookery/v1/spaces/${encodeURIComponent(spaceId)}/outputs/${encodeURIComponent(name)}`;
 
-/** @param {Output} output */
+/** @param {{spaceId: string, name: string}} output */
 export const outputLink = ({ spaceId, name }) => link(`outputs/${spaceId}/${name}`);
 
 /** @param {Output} output */
 export const spaceOf = ({ spaceId, spaceName }) => spaceName || spaceId;
+
+/** @param {Output} output */
+const ownerOf = ({ spaceId: id, spaceName: name }) => nameWithFolder({ id, name, folderId: folderOf(id) });
 
 /**
  * An output that sends may still need a look, so complaints take its green away.
@@ -125,7 +130,7 @@ export function complaintText(complaint) {
 export function outputTroubles({ outputs, unservedExports }) {
   const complaints = outputs.flatMap((output) =>
     output.status.complaints.map(complaintText).map((complaint) => ({
-      text: t('output.complaint', { name: output.name, space: spaceOf(output), complaint }),
+      text: t('output.complaint', { name: output.name, space: ownerOf(output), complaint }),
       href: outputLink(output),
     })),
   );

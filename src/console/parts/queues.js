@@ -1,12 +1,14 @@
 // Persistent sessions with what waits for them, and the ways to look into a queue, empty it and delete its session.
 
 import { change, get, staleSince } from '../api.js';
-import { mayEndSessions, mayReadMessages } from '../caller.js';
+import { folderOf, mayEndSessions, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
+import { clientQuery, hasClientPart, sessionPage } from './client_search.js';
 import { ask, openDialog } from './dialog.js';
+import { folderNote } from './folders.js';
 import { namedTopic, visibleTopic } from './names.js';
 import { failure } from './notice.js';
 import { messageDetails, preview } from './payload.js';
@@ -31,21 +33,21 @@ const PEEKED = 50;
 /**
  * The offline sessions by their ids, or the queues by their sizes.
  * @param {'offline' | 'queues'} view
- * @param {{entityId?: string, prefix?: string, pageToken?: string}} conditions
+ * @param {{entityId?: string, search?: string, pageToken?: string}} conditions
  * @param {AbortSignal} signal
  * @returns {Promise<Found>}
  */
-export async function findKept(view, { entityId, prefix = '', pageToken }, signal) {
-  const [path, query] =
-    view === 'offline'
-      ? ['sessions', { offline: true, entityId, clientIdPrefix: prefix, pageSize: SHOWN, pageToken }]
-      : ['queues', { entityId, limit: prefix ? 1000 : SHOWN + 1 }];
+export async function findKept(view, { entityId, search = '', pageToken }, signal) {
+  /** @param {object} query */
+  const read = (query) => get('/rookery/v1/sessions', query, signal);
   /** @type {{sessions: Session[], groups?: Group[], nextPageToken?: string, silentPartitions?: number[]}} */
-  const answer = await get(`/rookery/v1/${path}`, query, signal);
+  const answer = await (view === 'offline'
+    ? sessionPage(read, { offline: true, entityId, ...clientQuery(search), pageSize: SHOWN, pageToken })
+    : get('/rookery/v1/queues', { entityId, limit: search ? 1000 : SHOWN + 1 }, signal));
   const { sessions, nextPageToken, silentPartitions = [] } = answer;
   // A group has no client identifier to search for.
-  const groups = prefix ? [] : (answer.groups ?? []);
-  const meant = sessions.filter(({ clientId }) => clientId.startsWith(prefix));
+  const groups = search ? [] : (answer.groups ?? []);
+  const meant = sessions.filter(({ clientId }) => hasClientPart(clientId, search));
   const unknown = meant.filter(({ persistence }) => !persistence.queue).map(({ persistence }) => persistence.partition);
   return {
     sessions: meant.slice(0, SHOWN),
@@ -71,8 +73,10 @@ export function keptTable(view, { sessions, groups, hasMore, silent, isStale }, 
     {
       title: t('sessions.client'),
       kind: 'main',
-      cell: ({ entityType, entityId, entityName }) =>
+      cell: ({ entityType, entityId, entityName, spaceId }) => [
         make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
+        folderNote(spaceId),
+      ],
     },
     { title: 'Client ID', cell: ({ clientId }) => make('code.cut', clientId) },
     { title: t('sessions.messages'), kind: 'number', cell: ofQueue((queue) => number(queue.messages)) },
@@ -196,7 +200,7 @@ const button = (id, text, onclick) => make('button.button.small', { onclick, 'da
  * A button that makes a call after a question.
  * @param {string} id
  * @param {string} path
- * @param {{title: string, text: string, action: string}} question
+ * @param {{title: string, text: string, action: string, spaceId: string}} question
  * @param {Refresh} refresh
  */
 const afterQuestion = (id, path, question, refresh) =>
@@ -211,8 +215,8 @@ const afterQuestion = (id, path, question, refresh) =>
 export function queueButtons({ id, spaceId, queue }, texts, refresh) {
   if (!queue?.messages) return [];
   const path = `/rookery/v1/queues/${encodeURIComponent(id)}`;
-  const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge') };
-  const show = () => peek(path, texts.peek, queue.messages, mayEndSessions(spaceId), refresh);
+  const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge'), spaceId };
+  const show = () => peek(path, texts.peek, queue.messages, spaceId, refresh);
   return [
     mayReadMessages(spaceId) && button(id, t('queue.peek'), show),
     mayEndSessions(spaceId) && afterQuestion(id, `${path}:purge`, question, refresh),
@@ -223,9 +227,9 @@ export function queueButtons({ id, spaceId, queue }, texts, refresh) {
  * @param {Session} session
  * @param {Refresh} refresh
  */
-export function deleteButton({ clientId: client, persistence: { sessionId } }, refresh) {
+export function deleteButton({ clientId: client, spaceId, persistence: { sessionId } }, refresh) {
   const text = t('session.delete_text', { client });
-  const question = { title: t('session.delete_title'), text, action: t('session.delete') };
+  const question = { title: t('session.delete_title'), text, action: t('session.delete'), spaceId };
   return afterQuestion(sessionId, `/rookery/v1/sessions/${encodeURIComponent(sessionId)}:delete`, question, refresh);
 }
 
@@ -234,19 +238,20 @@ export function deleteButton({ clientId: client, persistence: { sessionId } }, r
  * @param {string} path
  * @param {string} title
  * @param {number} count
- * @param {boolean} mayRemove
+ * @param {string} spaceId
  * @param {Refresh} refresh
  */
-function peek(path, title, count, mayRemove, refresh) {
+function peek(path, title, count, spaceId, refresh) {
+  const [mayRemove, queue] = [mayEndSessions(spaceId), { path, spaceId }];
   const place = make('div.stack');
-  openDialog(title, () => place, { wide: true });
+  openDialog(title, () => place, { wide: true, folders: [folderOf(spaceId)] });
   /** @param {{messages: Message[], messageIds?: string[], silentPartitions: number[]}} answer */
   const draw = ({ messages, messageIds = [], silentPartitions }) =>
     fill(
       place,
       make(
         'ol.feed.queued',
-        messages.map((message, index) => messageRow(message, path, mayRemove ? messageIds[index] : undefined, refresh)),
+        messages.map((message, at) => messageRow(message, queue, mayRemove ? messageIds[at] : undefined, refresh)),
       ),
       !messages.length && make('p.soft', t('sessions.queues.none')),
       messages.length > 0 && messages.length < count && make('p.hint', t('sessions.more', { n: messages.length })),
@@ -259,11 +264,11 @@ function peek(path, title, count, mayRemove, refresh) {
 
 /**
  * @param {Message} message
- * @param {string} path of the queue
+ * @param {{path: string, spaceId: string}} queue
  * @param {string | undefined} id absent if the message cannot be removed
  * @param {Refresh} refresh
  */
-function messageRow(message, path, id, refresh) {
+function messageRow(message, { path, spaceId }, id, refresh) {
   const line = [
     make('span.soft', when(message.at)),
     namedTopic(message.topic),
@@ -272,7 +277,7 @@ function messageRow(message, path, id, refresh) {
   const details = make('details', make('summary', line));
   const row = make('li', details);
   const text = t('queue.remove_text', { topic: visibleTopic(message.topic) });
-  const question = { title: t('queue.remove_title'), text, action: t('queue.remove') };
+  const question = { title: t('queue.remove_title'), text, action: t('queue.remove'), spaceId };
   const removed = () => {
     row.remove();
     return refresh();

@@ -1,11 +1,11 @@
 // The dialog that starts a rollout: a form, and then a dry run that shows how many devices match.
 
-import { exchange } from '../api.js';
+import { exchange, get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { written } from '../json.js';
-import { nameOf } from '../kinds.js';
 import { openDialog } from './dialog.js';
+import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake, segments } from './form.js';
 import { obstacles, rolloutLink, rolloutPath, waveList } from './rollouts.js';
 import { typedObject } from './twin.js';
@@ -21,6 +21,9 @@ import { typedObject } from './twin.js';
 
 // The server's defaults, shown as placeholders.
 const LIMITS = { timeout: '1h', watch: '10m', failuresMax: '1%', parallel: '1000', expires: '30d' };
+// As in the server's search, a shorter term does not match a generated ID.
+const GENERATED_ID_PART_MIN = 8;
+const HAS_GENERATED_ID = 'device.id.startsWith("are") && size(device.id) == 20';
 const CONDITIONS = { doneWhen: 'state.firmware == "2.1"', failedWhen: 'state.rejected == "2.1"' };
 
 /**
@@ -31,16 +34,40 @@ const CONDITIONS = { doneWhen: 'state.firmware == "2.1"', failedWhen: 'state.rej
 function termExpression(text) {
   const [, key, value] = text.match(/^([^=]+)=(.*)$/) ?? [];
   const quote = JSON.stringify;
-  if (!key) return `(device.name.contains(${quote(text)}) || device.id.contains(${quote(text)}))`;
+  if (!key) {
+    const inId = `device.id.contains(${quote(text)})`;
+    const isLong = text.length >= GENERATED_ID_PART_MIN;
+    return `(device.name.contains(${quote(text)}) || ${isLong ? inId : `${inId} && !(${HAS_GENERATED_ID})`})`;
+  }
   return value ? `device.labels[${quote(key)}] == ${quote(value)}` : `${quote(key)} in device.labels`;
 }
 
 /** @param {DeviceSearch} search */
 function expressionOf({ search = '', where = '' }) {
-  const terms = search.replaceAll(' = ', '=').split(/[\s,]+/);
+  const terms = search.replaceAll(' = ', '=').split(/[ \t,]+/);
   const expressions = terms.filter(Boolean).map(termExpression);
   if (where) expressions.push(expressions.length ? `(${where})` : where);
   return expressions.join(' && ');
+}
+
+/**
+ * The number of devices that a search finds in one registry.
+ * @param {DeviceSearch} search
+ * @param {string} registryId
+ * @returns {Promise<number>}
+ */
+const totalOf = async (search, registryId) =>
+  (await get('/rookery/v1/devices', { ...search, registryId, pageSize: 1 })).total;
+
+/**
+ * A rollout starts each device when the device connects, so its condition cannot keep the list's online filter.
+ * @param {DeviceSearch} search
+ * @param {string} registryId
+ */
+async function rejectHiddenDevices(search, registryId) {
+  if (!search.presence) return;
+  const n = await totalOf({ ...search, presence: search.presence === 'ONLINE' ? 'OFFLINE' : 'ONLINE' }, registryId);
+  if (n > 0) throw mistake('where', t('rollout.hidden_devices', { n }));
 }
 
 /**
@@ -117,15 +144,18 @@ function optionFields() {
 /**
  * The result of a dry run, with the button that starts the same rollout.
  * @param {Rollout} plan
+ * @param {{registry: string, found?: number}} scope the registry's name, and the search's number of devices in it
  * @param {() => Promise<void>} act
  * @param {() => void} back
  */
-function confirmation(plan, act, back) {
+function confirmation(plan, { registry, found }, act, back) {
   const { pending } = plan.counts;
   const hasShares = plan.spec.waves.some((/** @type {string} */ size) => size.endsWith('%') && size !== '100%');
   const node = form(
     { action: t('rollout.start'), act },
     make('p.sentence.strong', { tabindex: '-1' }, t('rollout.matches', { n: pending })),
+    make('p', `${t('registry')}: ${registry}`),
+    found !== undefined && make('p', t('rollout.search_count', { found, selected: pending })),
     make('p', plan.spec.where ? make('code', plan.spec.where) : t('rollout.all_devices')),
     obstacles(plan),
     pending === 0 && plan.spec.keepOpen && hasShares && make('p.warning', t('rollout.no_shares')),
@@ -137,12 +167,13 @@ function confirmation(plan, act, back) {
 
 /**
  * Opens the dialog, with the condition of a device search.
- * @param {{id: string, name: string}[]} registries
+ * @param {{id: string, name: string, folderId?: string}[]} registries
  * @param {DeviceSearch} search
  * @param {Preset} [preset]
  */
 export function newRollout(registries, search, preset = { values: {} }) {
   const place = make('div.rollout');
+  const isFromSearch = !preset.values.name && Boolean(search.search || search.where || search.presence);
   /** @param {Record<string, string>} values */
   const count = async (values) => {
     const [{ registryId }, name] = [values, values.name.trim()];
@@ -158,7 +189,11 @@ export function newRollout(registries, search, preset = { values: {} }) {
       location.hash = rolloutLink(registryId, name);
     };
     const back = () => fill(place, editor).querySelector('input').focus();
-    fill(place, confirmation(await send(true), start, back));
+    if (values.where.trim() === expressionOf(search)) await rejectHiddenDevices(search, registryId);
+    const plan = await send(true);
+    const found = isFromSearch ? await totalOf(search, registryId) : undefined;
+    const registry = nameWithFolder(registries.find(({ id }) => id === registryId));
+    fill(place, confirmation(plan, { registry, found }, start, back));
     place.querySelector('p').focus();
   };
   const options = optionFields();
@@ -170,7 +205,7 @@ export function newRollout(registries, search, preset = { values: {} }) {
       if (names.some((name) => name in LIMITS || name in CONDITIONS)) options.setAttribute('open', '');
       throw error;
     });
-  const choices = registries.map((registry) => [registry.id, nameOf(registry)]);
+  const choices = registries.map((registry) => [registry.id, nameWithFolder(registry)]);
   if (choices.length > 1) choices.unshift(['', '']);
   const registry = choice(choices, search.registryId || choices[0][0]);
   /** @type {HTMLElement} */

@@ -1,7 +1,7 @@
 // Devices that somebody has ticked, on whichever page of the list, and what can be done with all of them.
 
 import { change } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { folderOf, mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
@@ -177,6 +177,7 @@ export class DeviceSelection {
       `${action}: ${t('devices.count', { n: devices.length })}`,
       (/** @type {Function} */ cancel) =>
         fill(place, form({ action, cancel, act }, make('p.soft', names), ACTIONS[key].fields())),
+      { folders: devices.map(({ registryId }) => folderOf(registryId)) },
     );
     if (key === 'delete') place.querySelector('.primary')?.classList.replace('primary', 'danger');
     // The button that has opened it may be gone.

@@ -1,13 +1,20 @@
 // Sessions of clients, as a list and as rows of a table, and the way to end one.
 
-import { change, get } from '../api.js';
+import { change, get, staleSince } from '../api.js';
+import { mayEndSessions } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { number, when } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
+import { link } from '../router.js';
 import { ask, openDialog } from './dialog.js';
 import { failure } from './notice.js';
+import { live } from './poll.js';
 import { facts } from './table.js';
 import { trafficFacts } from './traffic.js';
+
+const EVERY_S = 5;
+const SHOWN = 10;
 
 /** A button that shows the subscriptions of a session, and what waits for its client. */
 export function subscriptionsButton({ id, clientId, subscriptions: n }) {
@@ -50,6 +57,7 @@ export function endButton(session, ended) {
       title: t('session.end_title'),
       text: t('session.end_text', { client: session.clientId || session.id }),
       action: t('session.end'),
+      spaceId: session.spaceId,
       act: async () => {
         await change('DELETE', `/rookery/v1/sessions/${encodeURIComponent(session.id)}`);
         await ended?.();
@@ -58,8 +66,8 @@ export function endButton(session, ended) {
   return make('button.button.small', { onclick: end, 'data-key': session.id }, t('session.end'));
 }
 
-/** The sessions of one device. */
-export function sessionRows(sessions, mayEnd) {
+/** The sessions of one device, backend or broker namespace. */
+function sessionRows(sessions, mayEnd) {
   if (!sessions.length) return make('p.soft', t('session.none'));
   const list = make('ul.rows');
   return fill(
@@ -82,4 +90,23 @@ export function sessionRows(sessions, mayEnd) {
       ),
     ),
   );
+}
+
+/**
+ * A card with the clients that have logged in as one device, registry or broker namespace.
+ * @param {string} entityId
+ * @param {string} title
+ * @param {AbortSignal} signal
+ */
+export async function sessionsCard(entityId, title, signal) {
+  const place = make('div');
+  const query = { entityId, pageSize: SHOWN };
+  const read = async () => ({ ...(await get('/rookery/v1/sessions', query, signal)), staleSince });
+  const all = () => make('p', make('a', { href: link('sessions', { entity: entityId }) }, t('sessions.show_all')));
+  await live(EVERY_S, signal, read, ({ sessions, nextPageToken }) =>
+    staleSince || isOutdated
+      ? fill(place, make('p.soft', t('unknown')))
+      : fill(place, sessionRows(sessions, mayEndSessions()), nextPageToken && all()),
+  );
+  return make('section.card', make('h2', title), place);
 }

@@ -1,6 +1,6 @@
 // What stands around every page: the way to the others, who is signed in, language and theme.
 
-import { caller, mayAdminister, mayReadMessagesInAnyFolder, maySeeCluster } from '../caller.js';
+import { caller, clusterName, mayAdminister, mayReadMessagesInAnyFolder, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { LANGUAGES, choose, language, t } from '../i18n.js';
 import { go } from '../router.js';
@@ -116,9 +116,10 @@ export function frame(shell) {
     make('img', { src: '/console/icon.svg', alt: '', width: '26', height: '26' }),
     'Rookery',
   );
+  const name = make('p.cluster-name');
   shell.replaceChildren(
     make('a.skip', { href: '#main', onclick: skip }, t('skip')),
-    make('header', brand, searchBox(), menu, nav, who),
+    make('header', brand, name, searchBox(), menu, nav, who),
     make('div.page', banner(), main),
   );
   let current = '';
@@ -136,6 +137,7 @@ export function frame(shell) {
   const showCaller = () => {
     fill(links, pages().map(menuGroup));
     fill(who, signedIn());
+    fill(name, clusterName && [make('span.silent', `${t('nav.cluster')}: `), clusterName]);
     mark();
   };
   showCaller();
