@@ -48,6 +48,10 @@ impl CommandContext {
             AuthorityCommand::Revoke(arguments) => self.revoke(arguments).await,
             AuthorityCommand::ClearRevocations { name, owner } => {
                 self.client.require_feature(Feature::REVOCATION_LISTS).await?;
+                if self.needs_approval() {
+                    let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
+                    self.approve_for_space(&format!("delete all revocations of CA {name:?} in"), &id).await?;
+                }
                 self.change_by_name("ClearRevocations", owner, name).await
             }
             AuthorityCommand::Remove { name, owner } => self.change_by_name("Remove", owner, name).await,

@@ -34,6 +34,9 @@ impl CommandContext {
             "dry_run": arguments.dry_run,
             "no_deadline": arguments.no_deadline,
         });
+        if !arguments.dry_run && self.needs_approval() {
+            self.approve_list(request.clone()).await?;
+        }
         let answer = self.client.call(AUTHORITIES, "Revoke", request).await?;
         let response: RevokeCertificatesResponse = typed(&answer)?;
         match self.format {
@@ -42,6 +45,28 @@ impl CommandContext {
         }
         print_warnings(&response.warnings);
         Ok(())
+    }
+
+    /// A list that only renews the deadline, or changes one certificate, needs no approval.
+    async fn approve_list(&mut self, mut request: serde_json::Value) -> Result<(), CliError> {
+        request["dry_run"] = json!(true);
+        let plan = self.client.call(AUTHORITIES, "Revoke", request.clone()).await?;
+        let plan: RevokeCertificatesResponse = typed(&plan)?;
+        let revoked = u64::from(plan.new_revocations) + u64::from(plan.new_holds);
+        let (devices, backends) = (u64::from(plan.affected_devices), u64::from(plan.affected_backends));
+        if revoked + u64::from(plan.released_holds) < 2 && devices + backends < 2 {
+            return Ok(());
+        }
+        let id = request["registry_id"].as_str().unwrap_or_default();
+        let registry = self.client.describe(&[&REGISTRY], id).await?;
+        let extent = format!(
+            "revoke {} and release {} in {registry}, which affects {} and {}",
+            counted(revoked, "certificate"),
+            counted(plan.released_holds.into(), "hold"),
+            counted(devices, "device"),
+            counted(backends, "backend")
+        );
+        self.approve(&extent).await
     }
 }
 
