@@ -7,7 +7,7 @@ from browser import Browser
 from fleet import PLAN, call, rows, visit
 
 CHANGES = {
-    *("Publish", "Edit", "Disable", "Delete", "Edit config", "Send a command", "Cancel command"),
+    *("Publish", "Edit", "Disable", "Delete", "Edit config", "Resend config", "Send a command", "Cancel command"),
     *("New device", "New rollout", "Import", "Pause", "Resume", "Cancel rollout", "Roll back"),
 }
 

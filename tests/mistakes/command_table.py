@@ -43,7 +43,7 @@ HARMLESS = {
     "session": "list show",
     "space": "list routes",
     "token": "add-key create list",
-    "twin": "get",
+    "twin": "get resend",
 }
 
 # Commands that destroy something in a folder, with their arguments. The placeholders are the values of a `Folder`.

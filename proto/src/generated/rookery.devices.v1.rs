@@ -2931,6 +2931,9 @@ pub struct Twin {
     /// of the updated keys another value.
     #[prost(string, repeated, tag = "230")]
     pub overwritten_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the response to an update: true if the config was already as requested, so that nothing was published.
+    #[prost(bool, tag = "270")]
+    pub unchanged: bool,
 }
 impl ::prost::Name for Twin {
     const NAME: &'static str = "Twin";
@@ -2988,6 +2991,82 @@ impl ::prost::Name for UpdateTwinRequest {
         "type.googleapis.com/rookery.devices.v1.UpdateTwinRequest".into()
     }
 }
+/// Names the configs of one device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResendTwinRequest {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    /// The parts to send, where an empty string is the main config. Without any, only the main config is sent.
+    #[prost(string, repeated, tag = "2")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ResendTwinRequest {
+    const NAME: &'static str = "ResendTwinRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ResendTwinRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ResendTwinRequest".into()
+    }
+}
+/// Selects the configs of many devices.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResendInRegistryRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    /// A search expression that selects the devices. `true` selects all.
+    #[prost(string, tag = "2")]
+    pub r#where: ::prost::alloc::string::String,
+    /// As in `ResendTwinRequest`.
+    #[prost(string, repeated, tag = "3")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Counts the devices and configs, but sends nothing.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+    /// The `next_page_token` of the previous call.
+    #[prost(string, tag = "5")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResendInRegistryRequest {
+    const NAME: &'static str = "ResendInRegistryRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ResendInRegistryRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ResendInRegistryRequest".into()
+    }
+}
+/// What one call has sent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResendResponse {
+    /// The selected devices, including those without a config.
+    #[prost(uint64, tag = "1")]
+    pub devices: u64,
+    /// The configs that were sent, or that a dry run would send.
+    #[prost(uint64, tag = "2")]
+    pub configs: u64,
+    /// The number of devices for which `where` could not be evaluated. These devices are left out.
+    #[prost(uint64, tag = "3")]
+    pub errors: u64,
+    /// The first of these errors.
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    /// Empty after the last page.
+    #[prost(string, tag = "5")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResendResponse {
+    const NAME: &'static str = "ResendResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ResendResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ResendResponse".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "clients")]
 pub mod twin_service_client {
@@ -3000,7 +3079,7 @@ pub mod twin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Reads and updates device twins. Reads require the READER role, and updates require EDITOR.
+    /// Reads and updates device twins. Reads require the READER role, and the other methods require EDITOR.
     /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     #[derive(Debug, Clone)]
     pub struct TwinServiceClient<T> {
@@ -3126,6 +3205,54 @@ pub mod twin_service_client {
                 .insert(GrpcMethod::new("rookery.devices.v1.TwinService", "Update"));
             self.inner.unary(req, path, codec).await
         }
+        /// Publishes a device's stored config again, for a gateway or device that has missed it. The twin does not change, and
+        /// keeps its `config_version`. Needs data format 10.
+        pub async fn resend(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResendTwinRequest>,
+        ) -> std::result::Result<tonic::Response<super::ResendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.TwinService/Resend",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.TwinService", "Resend"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// As `Resend`, for the enabled devices of a registry that match a search. Each call handles one page of devices, so
+        /// repeat it with `page_token` until `next_page_token` is empty.
+        pub async fn resend_in_registry(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResendInRegistryRequest>,
+        ) -> std::result::Result<tonic::Response<super::ResendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.TwinService/ResendInRegistry",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.devices.v1.TwinService", "ResendInRegistry"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod twin_service_server {
@@ -3147,7 +3274,21 @@ pub mod twin_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Reads and updates device twins. Reads require the READER role, and updates require EDITOR.
+    #[inline(never)]
+    fn resend_codec() -> crate::server::UnaryCodec<
+        super::ResendTwinRequest,
+        super::ResendResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn resend_in_registry_codec() -> crate::server::UnaryCodec<
+        super::ResendInRegistryRequest,
+        super::ResendResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    /// Reads and updates device twins. Reads require the READER role, and the other methods require EDITOR.
     /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     pub trait TwinService: Send + Sync + 'static {
         /// Returns a device's twin, or one part of it.
@@ -3160,6 +3301,22 @@ pub mod twin_service_server {
             &self,
             request: Request<super::UpdateTwinRequest>,
         ) -> impl Future<Output = Result<Response<super::Twin>, Status>> + Send;
+        /// Publishes a device's stored config again, for a gateway or device that has missed it. The twin does not change, and
+        /// keeps its `config_version`. Needs data format 10.
+        fn resend(
+            &self,
+            request: Request<super::ResendTwinRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ResendResponse>, Status>,
+        > + Send;
+        /// As `Resend`, for the enabled devices of a registry that match a search. Each call handles one page of devices, so
+        /// repeat it with `page_token` until `next_page_token` is empty.
+        fn resend_in_registry(
+            &self,
+            request: Request<super::ResendInRegistryRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ResendResponse>, Status>,
+        > + Send;
     }
     pub struct TwinServiceServer<T> {
         service: Arc<T>,
@@ -3218,6 +3375,18 @@ pub mod twin_service_server {
                     call.unary(
                         update_codec(),
                         |it, request| async move { it.update(request).await },
+                    )
+                }
+                "/rookery.devices.v1.TwinService/Resend" => {
+                    call.unary(
+                        resend_codec(),
+                        |it, request| async move { it.resend(request).await },
+                    )
+                }
+                "/rookery.devices.v1.TwinService/ResendInRegistry" => {
+                    call.unary(
+                        resend_in_registry_codec(),
+                        |it, request| async move { it.resend_in_registry(request).await },
                     )
                 }
                 _ => unknown_method(),

@@ -1,7 +1,9 @@
 //! `rookery.devices.v1.TwinService`.
 //!
 //! Updates use optimistic concurrency: the handler merges the patch, and the catalog stores the result only if the
-//! config version has not changed.
+//! config version has not changed. [`resend`] publishes stored configs again.
+
+mod resend;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -39,7 +41,7 @@ pub struct TwinApi {
     /// Striped locks that serialize updates of one twin on this node, so that only updates on different nodes conflict.
     locks: Vec<Mutex<()>>,
     hasher: RandomState,
-    /// Limits the threads that evaluate the `where` of rollouts.
+    /// Limits the threads that evaluate a `where`.
     evaluations: Arc<Semaphore>,
 }
 
@@ -117,6 +119,7 @@ impl TwinReading {
             difference: difference.to_string(),
             in_sync: difference.is_empty(),
             overwritten_by: Vec::new(),
+            unchanged: false,
         }
     }
 
@@ -140,7 +143,7 @@ impl TwinReading {
             after.merge(patch);
         }
         if before.as_ref().map_or(after.is_empty() && !request.replace, |before| *before == after) {
-            return Ok((self.to_pb(&request.part, before.as_ref()), None));
+            return Ok((pb::Twin { unchanged: true, ..self.to_pb(&request.part, before.as_ref()) }, None));
         }
         let twin =
             pb::Twin { config_time: Some(timestamp(self.at)), ..self.to_pb(&request.part, Some(&after)) };
@@ -257,5 +260,23 @@ impl TwinService for TwinApi {
         let _guard = self.locks[stripe].lock().await;
         let twin = Self::change(&self.backend.catalog_for(&call), change).await?;
         Ok(Response::new(pb::Twin { overwritten_by, ..twin }))
+    }
+
+    async fn resend(
+        &self,
+        request: Request<pb::ResendTwinRequest>,
+    ) -> Result<Response<pb::ResendResponse>, Status> {
+        let (call, request) = accept(request)?;
+        Ok(Response::new(resend::to_device(&self.backend.catalog_for(&call), request).await?))
+    }
+
+    async fn resend_in_registry(
+        &self,
+        request: Request<pb::ResendInRegistryRequest>,
+    ) -> Result<Response<pb::ResendResponse>, Status> {
+        let (call, request) = accept(request)?;
+        resend::to_matching(&self.backend.catalog_for(&call), &self.evaluations, request)
+            .await
+            .map(Response::new)
     }
 }

@@ -20,6 +20,12 @@ pub enum TwinCommand {
         rookery twin set pump-1 --part firmware --replace -f firmware.json\n  \
         rookery twin set --registry-name plant-7 --where 'device.labels.role == \"pump\"' '{\"interval\": 60}'")]
     Set(SetTwin),
+    /// Send a device's stored config again, for example after its gateway has missed it. The twin does not change
+    #[command(after_help = "Examples:\n  \
+        rookery twin resend pump-1\n  \
+        rookery twin resend pump-1 --part network --part firmware\n  \
+        rookery twin resend --registry-name homes --where 'device.labels.hub == \"home-7\"'")]
+    Resend(ResendTwin),
 }
 
 /// A twin, or a part of one.
@@ -30,6 +36,19 @@ pub struct NamedTwin {
     /// Use the subtopics config/PART and state/PART instead of config and state
     #[arg(long)]
     pub part: Option<String>,
+}
+
+/// Arguments of `twin resend`.
+#[derive(Args, Clone, Debug)]
+pub struct ResendTwin {
+    /// Device name or ID; omit it with --where
+    #[arg(required_unless_present = "where", conflicts_with = "where")]
+    pub device: Option<String>,
+    /// Send config/PART instead of the main config. Repeat it for several parts; '' is the main config
+    #[arg(long = "part", value_name = "PART")]
+    pub parts: Vec<String>,
+    #[command(flatten)]
+    pub bulk: BulkTarget,
 }
 
 /// Arguments of `twin set`.

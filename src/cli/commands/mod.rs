@@ -56,6 +56,7 @@ mod status;
 mod top;
 mod trace;
 mod twin;
+mod twin_resend;
 mod usage;
 pub mod wait;
 mod warnings;

@@ -23,7 +23,7 @@ use crate::output::{document, json, note, print_object, write};
 use crate::period;
 use crate::resource::{DEVICE, id_in, typed};
 
-const TWINS: &str = "rookery.devices.v1.TwinService";
+pub(super) const TWINS: &str = "rookery.devices.v1.TwinService";
 
 /// No server takes a larger payload.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -35,6 +35,7 @@ impl CommandContext {
     pub async fn twin(&mut self, command: &TwinCommand) -> Result<(), CliError> {
         let (device, part, method, mut request) = match command {
             TwinCommand::Get(twin) => (twin.device.as_str(), &twin.part, "Get", json!({})),
+            TwinCommand::Resend(resend) => return self.resend_configs(resend).await,
             TwinCommand::Set(set) => {
                 let (device, json) = set.positionals().unwrap_or_else(|error| error.exit());
                 let config = config(set, json)?;
@@ -52,7 +53,11 @@ impl CommandContext {
         request["device_id"] = json!(id_in(&device)?);
         request["part"] = json!(part.as_deref().unwrap_or_default());
         let answer = self.client.call(TWINS, method, request).await?;
-        for rollout in typed::<Twin>(&answer)?.overwritten_by {
+        let twin: Twin = typed(&answer)?;
+        if twin.unchanged {
+            note("note: the config is unchanged, so nothing was sent; `rookery twin resend` sends it again");
+        }
+        for rollout in twin.overwritten_by {
             note(&format!(
                 "warning: rollout {rollout} will overwrite this change when it reaches the device; cancel the rollout, \
                  or change the device so that it no longer matches"

@@ -12,7 +12,7 @@ import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
 import { say } from './notice.js';
 import { keepingFocus } from './poll.js';
-import { patchTwin, typedObject } from './twin.js';
+import { patchTwin, resendTwin, typedObject } from './twin.js';
 
 /** @typedef {import('./device_export.js').Summary} Device */
 /**
@@ -61,6 +61,10 @@ const ACTIONS = {
       const patch = typedObject(config);
       return ({ id }) => patchTwin(id, part.trim(), patch).then(JSON.parse);
     },
+  },
+  resend: {
+    fields: () => [make('p', t('selection.resend_text')), field({ label: t('twin.part'), name: 'part' })],
+    prepare: (values) => (device) => resendTwin(device.id, values.part.trim()),
   },
   disable: { fields: () => make('p', t('selection.disable_text')), prepare: () => (it) => setAccess(it.id, 'disable') },
   enable: { fields: () => make('p', t('selection.enable_text')), prepare: () => (it) => setAccess(it.id, 'enable') },

@@ -1,6 +1,6 @@
 // The twin of a device: what it should be beside what it says it is, and the editor of the first.
 
-import { exchange, get } from '../api.js';
+import { change, exchange, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, freshId, make } from '../dom.js';
 import { when } from '../format.js';
@@ -45,6 +45,14 @@ export function typedObject(text) {
  */
 export const patchTwin = (id, part, config, more = []) =>
   exchange('PATCH', pathOf(id), { query: { part }, body: written(new Map([['config', config], ...more])) });
+
+/**
+ * Sends the stored config again. The response has the number of configs, which is 0 if none is stored.
+ * @param {string} id of the device
+ * @param {string} part
+ * @returns {Promise<{configs?: number}>}
+ */
+export const resendTwin = (id, part) => change('POST', `${pathOf(id)}:resend`, { parts: [part] });
 
 /**
  * @param {import('./last_values.js').Device} device
@@ -107,7 +115,9 @@ export async function twinCard(device, signal) {
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
   const editButton = mayEdit() && make('button.button.small', { onclick: open }, t('twin.edit'));
-  const actions = make('div.actions', chooser, parts, editButton);
+  const resend = () => resendTwin(device.id, part).then(sayResent, (error) => fill(warning, failure(error)));
+  const resendButton = mayEdit() && make('button.button.small', { onclick: resend }, t('twin.resend'));
+  const actions = make('div.actions', chooser, parts, resendButton, editButton);
   return make(
     'section.card.twin',
     make('header.head', make('div.title', make('h2', t('twin')), mark), actions),
@@ -116,6 +126,9 @@ export async function twinCard(device, signal) {
     known,
   );
 }
+
+/** @param {{configs?: number}} response */
+const sayResent = ({ configs }) => say(t(configs > 0 ? 'twin.resent' : 'twin.not_resent'));
 
 /** @param {JsonObject} twin */
 function comparison(twin) {

@@ -227,6 +227,8 @@ impl Feature {
     pub const FINISHED_BRIDGE_FILTERS: Self = Self::since(FORMAT_9, "finished filters of bridges");
     /// Changing some of the cluster's quotas without writing the others.
     pub const PARTIAL_LIMITS: Self = Self::since(FORMAT_9, "changes of single quotas");
+    /// `twin resend`.
+    pub const RESENT_CONFIGS: Self = Self::since(FORMAT_10, "requests to resend configs");
 }
 
 impl Feature {

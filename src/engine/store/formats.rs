@@ -83,7 +83,7 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_10 => of_certificate_checks(command),
+                FORMAT_10 => of_certificate_checks(command).or_else(|| of_resend(command)),
                 FORMAT_8 => of_config_rules(command).or_else(|| of_fleet_files(command)),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
@@ -110,6 +110,11 @@ fn of_certificate_checks(command: &Command) -> Option<&'static str> {
         _ => false,
     };
     is_strict.then_some(Feature::STRICT_AUTHORITIES.name)
+}
+
+/// A node of an older release cannot decode the command.
+fn of_resend(command: &Command) -> Option<&'static str> {
+    matches!(command, Command::ResendConfigs(_)).then_some(Feature::RESENT_CONFIGS.name)
 }
 
 /// A node of an older release would overwrite kept labels, and cannot decode the pruning of a device.

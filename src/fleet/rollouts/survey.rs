@@ -43,7 +43,8 @@ impl Survey {
     ) -> bool {
         let Self { view, rollout, last, pending, devices_via_gateway } = self;
         let Some(candidates) = Candidates::new(view, rollout, plans) else { return false };
-        let mut devices = view.devices_after(&rollout.registry, last.as_deref());
+        let mut devices =
+            view.devices_after(&rollout.registry, last.as_ref().map(|it| (it.created_at, it.id.as_str())));
         for device in devices.by_ref().take(devices_max) {
             let seen = DeviceInView { catalog: view, device, now: pending.at };
             let eligibility = candidates.eligibility(seen);

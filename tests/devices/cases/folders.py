@@ -29,6 +29,7 @@ def contents_of(command):
     return [
         ("GET", f"devices/{device}/twin"),
         ("PATCH", f"devices/{device}/twin", {"config": {"a": 1}}),
+        ("POST", f"devices/{device}/twin:resend", {}),
         ("POST", f"devices/{device}/commands", {}),
         ("GET", f"devices/{device}/commands"),
         ("GET", path_of(command)),

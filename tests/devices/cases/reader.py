@@ -54,7 +54,7 @@ rookery.devices.v1.CommandService reader: Get List denied: Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: DisableDevice EnableDevice
 rookery.devices.v1.ImportService denied: ParseCsv
 rookery.devices.v1.RolloutService reader: Get List ListDevices denied: Cancel Pause Resume Start
-rookery.devices.v1.TwinService reader: Get denied: Update
+rookery.devices.v1.TwinService reader: Get denied: Resend ResendInRegistry Update
 rookery.fleet.v1.FleetService reader: Export denied: Apply
 rookery.fleet.v1.HistoryService viewer: GetHistory
 rookery.fleet.v1.RetainedService viewer: GetRetained denied: SetRetained
@@ -214,7 +214,7 @@ class Site(QueueFleet):
             "RegistryService": credentials,
             "RolloutService": {"name": "notes"},
             "TokenService": {"role": "ADMIN"},
-            "TwinService": {"config": '{"forged": true}'},
+            "TwinService": {"config": '{"forged": true}', "where": "true"},
         }
         return {name: request_of(method, values, overrides) for name, method in self.methods.items()}
 

@@ -108,7 +108,7 @@ rookery.devices.v1.RolloutService
   EA: Cancel Pause Resume Start
   REA: Get List ListDevices
 rookery.devices.v1.TwinService
-  EA: Update
+  EA: Resend ResendInRegistry Update
   REA: Get
 rookery.fleet.v1.FleetService
   EA: Apply

@@ -55,6 +55,7 @@ impl Catalog {
             Command::ReplaceStored(message, version) => {
                 return self.replace_stored(position, message, version, events);
             }
+            Command::ResendConfigs(resend) => return self.resend_configs(position, &resend, events),
             Command::DiscardOperations(ids) => self.operations.discard_plain_updates(&ids),
             Command::TokenUsed { id, at } => self.note_token_use(&id, at),
             Command::SetPermanent(message) => self.set_permanent(position, message, events)?,

@@ -98,6 +98,8 @@ pub enum Command {
     ChangeRevocations(RevocationChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
+    /// Publishes stored configs again, without changing them. From format 10 on.
+    ResendConfigs(ConfigResend),
     /// Removes operations of updates from the history, to free memory. From format 9 on.
     DiscardOperations(Vec<OperationId>),
     /// Records that a token was used. Ignored if the token is unknown.
@@ -392,6 +394,16 @@ pub struct SetPermanent {
     pub publisher: Option<DeviceId>,
     /// The deduplication key, if a persistent session publishes with QoS 2.
     pub tag: Option<PublishTag>,
+}
+
+/// The configs to publish again. It names only their topics, so it cannot restore a config that has been replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigResend {
+    pub registry: RegistryId,
+    /// Canonical `config` topics. Those without a stored message are skipped.
+    pub topics: Vec<Arc<str>>,
+    /// The publish time.
+    pub at: Timestamp,
 }
 
 /// An update of a device's activity times. Each timestamp replaces the stored one only if it is later.

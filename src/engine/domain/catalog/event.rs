@@ -59,6 +59,8 @@ pub enum Outcome {
         /// The log index of the new message.
         index: u64,
     },
+    /// This many stored configs were published again.
+    Resent(u64),
     /// The last part of a large command has arrived. The caller must decode and apply these chunks.
     Parts(Vec<Bytes>),
     /// The command succeeded, and has no result.

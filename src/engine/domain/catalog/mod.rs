@@ -58,9 +58,9 @@ pub use clients::messages::Selection;
 pub use clients::retained::{DueMessage, RetainedReader};
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
-    Command, CommandPart, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch, LastSeen,
-    LogPosition, Mutation, NewExport, NewToken, OpenSession, SessionRequest, SetPermanent, SetRules,
-    TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
+    Command, CommandPart, ConfigResend, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch,
+    LastSeen, LogPosition, Mutation, NewExport, NewToken, OpenSession, SessionRequest, SetPermanent,
+    SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_commands::mailbox_change::{MailboxChange, MailboxStep};
 pub use endings::ending_table::{DeferredClose, Sweep, SweepScope};

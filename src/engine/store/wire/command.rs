@@ -33,10 +33,10 @@ use super::session::{
 use super::silence::{silence_change_from_wire, silence_change_to_wire};
 use super::{WireError, is_known, required};
 use crate::domain::catalog::{
-    CertificateLocation, CleanCertificates, Command, CommandPart, LastSeen, Mutation, NewToken, SetPermanent,
-    TokenCondition,
+    CertificateLocation, CleanCertificates, Command, CommandPart, ConfigResend, LastSeen, Mutation, NewToken,
+    SetPermanent, TokenCondition,
 };
-use crate::domain::id::{DeviceId, OperationId, TokenId};
+use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::SessionId;
 use crate::store::Feature;
@@ -80,6 +80,11 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
             message: Some(permanent_to_wire(message, format)),
             version: *version,
+        }),
+        Command::ResendConfigs(resend) => Body::ResendConfigs(pb::ResendConfigs {
+            registry_id: resend.registry.to_string(),
+            topics: resend.topics.iter().map(ToString::to_string).collect(),
+            at: resend.at.nanoseconds,
         }),
         Command::TokenUsed { id, at } => {
             Body::TokenUsed(pb::TokenUse { id: id.to_string(), at: at.nanoseconds })
@@ -154,6 +159,11 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::ReplaceStored(it) => {
             Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
         }
+        Body::ResendConfigs(resend) => Command::ResendConfigs(ConfigResend {
+            registry: RegistryId::new(resend.registry_id),
+            topics: resend.topics.into_iter().map(Into::into).collect(),
+            at: time(resend.at),
+        }),
         Body::TokenUsed(used) => Command::TokenUsed { id: TokenId::new(used.id), at: time(used.at) },
         Body::DiscardOperations(list) => {
             Command::DiscardOperations(list.ids.into_iter().map(OperationId::new).collect())

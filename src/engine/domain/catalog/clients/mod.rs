@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the packed [`activity`];
 //! stored [`messages`] in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`],
-//! [`entry_reads`] and [`backfill`] for new subscribers.
+//! [`entry_reads`] and [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
 
 pub(super) mod activity;
 pub mod admission;
@@ -12,6 +12,7 @@ pub(super) mod message_scan;
 pub(super) mod message_table;
 pub(super) mod messages;
 pub(super) mod monitoring;
+mod resend;
 pub(super) mod retained;
 pub(super) mod session_table;
 pub(super) mod sessions;

@@ -153,6 +153,15 @@ impl Spool {
         if self.has_room(item, SPOOL_BYTES_MAX) { Ok(()) } else { Err(Rejection::SpoolFull) }
     }
 
+    pub(in crate::domain::catalog) fn check_room_for_all(
+        &self,
+        items: &[SpoolItem],
+    ) -> Result<(), Rejection> {
+        let Some((last, others)) = items.split_last() else { return Ok(()) };
+        let bytes_max = SPOOL_BYTES_MAX.saturating_sub(others.iter().map(SpoolItem::counted_bytes).sum());
+        if self.has_room(last, bytes_max) { Ok(()) } else { Err(Rejection::SpoolFull) }
+    }
+
     pub(in crate::domain::catalog) fn insert(&mut self, stamp: Stamp, entry: SpoolEntry) {
         self.bytes += entry.item.counted_bytes();
         if let Some(client) = &entry.will_of {

@@ -17,6 +17,7 @@ use crate::domain::rollout::health::BlamelessEnd;
 use crate::domain::rollout::progress::Rollout;
 use crate::domain::session::Session;
 use crate::domain::subscription::split_shared;
+use crate::domain::timestamp::Timestamp;
 
 impl Catalog {
     /// The rollouts of a registry, oldest first.
@@ -54,15 +55,15 @@ impl Catalog {
         self.rollouts.records.total()
     }
 
-    /// The devices of a registry that were created after `last`, oldest first.
+    /// The devices of a registry that follow the device with the creation time and ID `last`, oldest first.
     pub fn devices_after<'a>(
         &'a self,
         registry: &RegistryId,
-        last: Option<&Device>,
+        last: Option<(Timestamp, &str)>,
     ) -> impl Iterator<Item = &'a Arc<Device>> + use<'a> {
-        let start =
-            last.map_or(Bound::Unbounded, |device| Bound::Excluded((device.created_at, device.id.as_str())));
-        self.index.devices_by_registry.starting(registry.as_str(), start)
+        self.index
+            .devices_by_registry
+            .starting(registry.as_str(), last.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
     /// The open connections of a device, without live views.
