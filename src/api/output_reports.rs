@@ -6,7 +6,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_outputs::backlog::OutputBacklogs;
-use rookery_outputs::{Outputs, ignored_names};
+use rookery_outputs::{Outputs, recent};
 use rookery_proto::rookery::node::v1::{AskOutputs, OutputReports, answer, output_reports, question};
 use rookery_proto::rookery::outputs::v1 as pb;
 
@@ -102,7 +102,9 @@ impl OutputStatuses {
             problem: problem.unwrap_or_default(),
             topic_warnings: Vec::new(),
             setting_warnings: Vec::new(),
-            ignored_names: ignored_names::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
+            ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
+            unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),
+            unroutable_records: recent::newest(self.parts.of(output).flat_map(|it| &it.unroutable_records)),
             complaints: complaints.into_iter().flatten().collect(),
             silent_partitions: self.backlogs.silent_partitions.iter().copied().map(u32::from).collect(),
             silent_nodes: self.parts.0.silent_nodes.clone(),

@@ -6,8 +6,8 @@
 //!   a [`record`], which for InfluxDB uses the [`line_protocol`].
 //! * Sending: a [`runner`] sends batches to one of the [`targets`], which connect through [`rookery_egress`].
 //!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
-//!   Bridges detect [`loops`], [`gateways`] decides who may report for a child, and [`ignored_names`] lists the
-//!   names of other records. [`republishing`] has the rules of the target `republish`.
+//!   Bridges detect [`loops`], [`gateways`] decides who may report for a child, and [`republishing`] has the rules of
+//!   the target `republish`. [`recent`] lists the last records that these two targets have left out.
 //! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
@@ -29,12 +29,12 @@ pub mod expression;
 pub mod gateways;
 pub mod health;
 mod host;
-pub mod ignored_names;
 mod line_protocol;
 mod loops;
 mod pace;
 pub mod plan;
 pub mod preview;
+pub mod recent;
 mod record;
 mod republishing;
 mod runner;

@@ -256,11 +256,12 @@ impl Outputs {
         self.health.lock().iter().map(|(id, health)| (*id, Arc::clone(health))).collect()
     }
 
-    /// Like [`Self::health`], as a response for another node. Only one report has ignored names, which bounds the size.
+    /// Like [`Self::health`], as a response for another node. Only one report lists records, which bounds the size.
     pub fn reports(&self, ignored_names_of: Option<u64>) -> OutputReports {
         let report = |(id, health): (QueueId, Arc<OutputHealth>)| {
             let (failure, failing) = health.failing();
             let (problem, answer) = failure.map(|it| (it.problem, it.answer)).unwrap_or_default();
+            let lists_records = ignored_names_of == Some(id.0);
             output_reports::Report {
                 id: id.0,
                 sent: health.sent.load(Ordering::Relaxed),
@@ -268,11 +269,9 @@ impl Outputs {
                 ignored: health.ignored.load(Ordering::Relaxed),
                 ignored_rows: health.ignored_rows.load(Ordering::Relaxed),
                 discarded: health.discarded.load(Ordering::Relaxed),
-                ignored_names: if ignored_names_of == Some(id.0) {
-                    health.ignored_names.list()
-                } else {
-                    Vec::new()
-                },
+                ignored_names: if lists_records { health.ignored_names.list() } else { Vec::new() },
+                unroutable: health.unroutable.load(Ordering::Relaxed),
+                unroutable_records: if lists_records { health.unroutable_records.list() } else { Vec::new() },
                 failing: failing as u64,
                 problem,
                 answer,

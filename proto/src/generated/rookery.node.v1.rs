@@ -635,7 +635,7 @@ impl ::prost::Name for Backlog {
 /// Requests the status of all outputs on the node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskOutputs {
-    /// The ID of the output whose report includes `ignored_names`.
+    /// The ID of the output whose report includes `ignored_names` and `unroutable_records`.
     #[prost(fixed64, optional, tag = "1")]
     pub ignored_names_of: ::core::option::Option<u64>,
 }
@@ -684,6 +684,12 @@ pub mod output_reports {
         #[prost(message, repeated, tag = "10")]
         pub ignored_names: ::prost::alloc::vec::Vec<
             super::super::super::outputs::v1::IgnoredName,
+        >,
+        #[prost(uint64, tag = "270")]
+        pub unroutable: u64,
+        #[prost(message, repeated, tag = "271")]
+        pub unroutable_records: ::prost::alloc::vec::Vec<
+            super::super::super::outputs::v1::UnroutableRecord,
         >,
     }
     impl ::prost::Name for Report {

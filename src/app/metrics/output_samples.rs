@@ -30,6 +30,7 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
         vec![
             messages(&outputs, queues.metrics()),
             ignored_rows(&outputs),
+            unroutable_records(&outputs),
             Family {
                 name: "rookery_output_paused",
                 help: "1 while an `output` is paused",
@@ -84,6 +85,17 @@ fn ignored_rows(outputs: &Outputs) -> Family {
     Family {
         name: "rookery_output_ignored_rows",
         help: "Ignored records of an `output`: duplicate rows, or not for a gateway's own children",
+        values: values.collect(),
+    }
+}
+
+fn unroutable_records(outputs: &Outputs) -> Family {
+    let values = outputs.health().into_iter().map(|(id, health)| {
+        (vec![("output", id.to_string())], SampleValue::Counter(health.unroutable.load(Ordering::Relaxed)))
+    });
+    Family {
+        name: "rookery_output_unroutable_records",
+        help: "Records of an `output` that were skipped, because `republish.topic` read a missing key",
         values: values.collect(),
     }
 }

@@ -33,6 +33,8 @@ import { silence } from './queues.js';
  * @property {string[]} topicWarnings
  * @property {string[]} [settingWarnings]
  * @property {{name: string, reason: string, publisherId: string, time: string}[]} [ignoredNames]
+ * @property {number} [unroutable]
+ * @property {{deviceId: string, missingKey: string, topic: string, time: string}[]} [unroutableRecords]
  * @property {number[]} silentPartitions
  * @property {string[]} silentNodes
  */

@@ -44,6 +44,10 @@ impl TargetKeys {
         matches!(self, Self::Child(_) | Self::Republish(_))
     }
 
+    pub fn is_republish(&self) -> bool {
+        matches!(self, Self::Republish(_))
+    }
+
     /// Whether records are merge patches.
     pub fn merges(&self) -> bool {
         matches!(self, Self::Child(child) if child.merge)

@@ -45,8 +45,13 @@ impl<'a> Variables<'a> {
 
     /// Overrides a variable.
     pub(crate) fn set(&mut self, name: &'static str, value: Datum) {
-        self.known.retain(|(known, _)| known != name);
+        self.reset(name);
         self.known.push((SmolStr::new_static(name), Ok(value)));
+    }
+
+    /// Ends an override.
+    pub(crate) fn reset(&mut self, name: &str) {
+        self.known.retain(|(known, _)| known != name);
     }
 
     /// The value of an expression.

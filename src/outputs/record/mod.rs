@@ -20,6 +20,7 @@ use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::twin::TwinDocument;
 use rookery_engine::mqtt::properties::Properties;
 use serde_json::{Map, Value as Json};
+use smol_str::SmolStr;
 
 use self::subject::RenderedMessage;
 pub(crate) use self::subject::{device_of, user_properties};
@@ -83,6 +84,10 @@ pub(crate) struct Rendering {
     pub skipped: &'static str,
     /// The keys that expressions did not find, each as `EXPRESSION: KEY`.
     pub missing_keys: BTreeSet<String>,
+    /// How many records were skipped because `republish.topic` read a missing key.
+    pub unroutable: u32,
+    /// The missing key of the last such record.
+    pub unroutable_key: Option<SmolStr>,
 }
 
 /// Why a message becomes a dead letter before it is sent.
@@ -93,6 +98,9 @@ pub(crate) enum RenderError {
     #[error("its records must have at most {RECORDS_BYTES_MAX} bytes")]
     TooLarge,
 }
+
+/// The value of an expression, or the key that it did not find.
+type OrMissingKey<T> = Result<T, SmolStr>;
 
 fn invalid(key: impl Display, why: impl Display) -> RenderError {
     RenderError::Invalid(format!("{key}: {why}"))
@@ -194,7 +202,7 @@ impl Evaluation<'_> {
             Ok(false) => return Ok(()),
             // One broken sensor must not silence the other children in its gateway's message.
             Err(RenderError::Invalid(error)) if self.definition.target.is_local() => {
-                record.key = record.key.or_else(|| self.key().ok().flatten());
+                record.key = record.key.or_else(|| self.key().ok()?.ok()?);
                 self.charge(&record, error.len())?;
                 record.error = Some(error);
             }
@@ -215,8 +223,17 @@ impl Evaluation<'_> {
             return Ok(false);
         }
         let Definition { fields, payload, target, format, .. } = self.definition;
-        record.key = self.key()?;
-        if record.key.is_none() && matches!(target, TargetKeys::Republish(_)) {
+        match self.key()? {
+            Ok(key) => record.key = key,
+            Err(missing) if target.is_republish() => {
+                self.made.unroutable += 1;
+                self.made.unroutable_key = Some(missing);
+                self.made.skipped = "`republish.topic` reads a missing key";
+                return Ok(false);
+            }
+            Err(_missing) => {}
+        }
+        if record.key.is_none() && target.is_republish() {
             self.made.skipped = "`republish.topic` gives null";
             return Ok(false);
         }
@@ -259,7 +276,7 @@ impl Evaluation<'_> {
             let key = format_args!("fields.{name}");
             let value = match self.optional_value(key, expression)? {
                 // In a merge patch, null would remove the stored value.
-                None if self.definition.target.merges() => continue,
+                Err(_missing) if self.definition.target.merges() => continue,
                 value => value.unwrap_or(Datum::Null),
             };
             record.binary_fields |= u128::from(matches!(value, Datum::Bytes(_))) << index;
@@ -320,14 +337,30 @@ impl Evaluation<'_> {
         }
     }
 
-    fn key(&mut self) -> Result<Option<Bytes>, RenderError> {
+    /// The value of the key expression, or the key that the expression did not find.
+    fn key(&mut self) -> Result<OrMissingKey<Option<Bytes>>, RenderError> {
         let Definition { key, target, .. } = self.definition;
-        let (Some(expression), Some((setting, _))) = (key, target.key_expression()) else { return Ok(None) };
-        let value = self.value(setting, expression)?;
+        let (Some(expression), Some((setting, _))) = (key, target.key_expression()) else {
+            return Ok(Ok(None));
+        };
+        // With an empty name, the messages of all deleted devices would share one topic.
+        let replaces_device = target.is_republish() && self.subject.is_of_deleted_device();
+        if replaces_device {
+            let device = self.subject.deleted_device_variable().map_err(|error| invalid(setting, error))?;
+            self.variables.set("device", device);
+        }
+        let value = self.optional_value(setting, expression);
+        if replaces_device {
+            self.variables.reset("device");
+        }
+        let value = match value? {
+            Ok(value) => value,
+            Err(missing) => return Ok(Err(missing)),
+        };
         if target.is_local() && !matches!(value, Datum::Null | Datum::Text(_)) {
             return Err(invalid(setting, format_args!("must give a string (got {})", value.type_name())));
         }
-        self.encode(setting, &value)
+        self.encode(setting, &value).map(Ok)
     }
 
     /// A string or bytes as it is, `None` for null, and any other value as JSON.
@@ -358,21 +391,20 @@ impl Evaluation<'_> {
         Ok(self.optional_value(key, expression)?.unwrap_or(Datum::Null))
     }
 
-    /// `None` if a key is missing.
     fn optional_value(
         &mut self,
         key: impl Display,
         expression: &Expression,
-    ) -> Result<Option<Datum>, RenderError> {
+    ) -> Result<OrMissingKey<Datum>, RenderError> {
         match self.variables.evaluate(expression) {
             Err(NoValue::MissingKey(missing)) => {
                 self.subject.budget.step(MISSING_KEY_STEPS).map_err(|error| invalid(&key, error))?;
                 if self.made.missing_keys.len() < MISSING_KEYS_MAX {
                     self.made.missing_keys.insert(format!("{key}: {missing}"));
                 }
-                Ok(None)
+                Ok(Err(missing))
             }
-            other => other.map(Some).map_err(|why| invalid(key, why)),
+            other => other.map(Ok).map_err(|why| invalid(key, why)),
         }
     }
 

@@ -4,14 +4,15 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_engine::domain::address::CanonicalTopic;
+use rookery_engine::domain::address::{CanonicalTopic, LIFECYCLE};
 use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::mqtt::properties::{Properties, Property};
+use serde::Deserialize;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, OverBudget};
 use crate::datum::Datum;
 use crate::decode::{PayloadDecoder, Undecodable};
 use crate::expression::{NoValue, device_variable};
@@ -64,6 +65,28 @@ impl<'a> RenderedMessage<'a> {
         let device = self.catalog.device(device_of(self.message))?;
         // The ID of a deleted device may since have been given to a device of another registry.
         (device.registry_id.as_str() == self.space.as_str()).then_some(&**device)
+    }
+
+    pub fn is_of_deleted_device(&self) -> bool {
+        !device_of(self.message).is_empty() && self.device().is_none()
+    }
+
+    /// The variable `device` for a deleted device. It has a name only if the message is a lifecycle event.
+    pub fn deleted_device_variable(&self) -> Result<Datum, OverBudget> {
+        #[derive(Deserialize)]
+        struct Event {
+            device_name: String,
+        }
+        let Self { message, budget, .. } = self;
+        let id = ("id", Datum::text(device_of(message), budget)?);
+        let labels = ("labels", Datum::object([], budget)?);
+        if self.topic().split('/').next() == Some(LIFECYCLE) {
+            budget.scan(message.payload.len())?;
+            if let Ok(Event { device_name }) = serde_json::from_slice(&message.payload) {
+                return Datum::object([id, ("name", Datum::text(&device_name, budget)?), labels], budget);
+            }
+        }
+        Datum::object([id, labels], budget)
     }
 
     /// The enabled device that a `config` or `commands` topic belongs to.

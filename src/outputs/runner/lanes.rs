@@ -45,6 +45,9 @@ pub(super) struct LaneMessage {
     pub outcome: Option<RecordOutcome>,
     /// If set, the message becomes a dead letter with this error.
     pub error: Option<String>,
+    /// How many of its records had no topic. They are counted when the message is finished, because it can be rendered
+    /// several times.
+    pub unroutable: u32,
     read_at: Instant,
 }
 
@@ -221,8 +224,16 @@ impl Lanes {
             hold.due = read_at;
         }
         for (place, message) in page.into_unacknowledged() {
-            let message =
-                LaneMessage { lane: id, place, message, unsent: None, outcome: None, error: None, read_at };
+            let message = LaneMessage {
+                lane: id,
+                place,
+                message,
+                unsent: None,
+                outcome: None,
+                error: None,
+                unroutable: 0,
+                read_at,
+            };
             lane.weight += message.weight();
             lane.queue_for(&message).push_back(message);
         }

@@ -189,6 +189,9 @@ impl PendingRecords {
                 };
                 counter.fetch_add(lanes.has(source.lane).into(), Ordering::Relaxed);
             }
+            if source.unroutable > 0 && lanes.has(source.lane) {
+                health.unroutable.fetch_add(source.unroutable.into(), Ordering::Relaxed);
+            }
             wakes_runner |= lanes.settle(source);
         }
         if wakes_runner {

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 
 use super::lanes::LaneMessage;
@@ -12,6 +13,7 @@ use super::memory::MemoryCharge;
 use super::shared::RunnerState;
 use crate::pace::now;
 use crate::record::OutputRecord;
+use crate::republishing::device_concerned;
 use crate::turns::TURN;
 
 /// The records of a batch may exceed `batch.bytes`, which counts messages, by this factor.
@@ -103,7 +105,19 @@ fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalo
     };
     let mut records = Vec::new();
     match rendering {
-        Ok(rendering) => records = rendering.records,
+        Ok(rendering) => {
+            records = rendering.records;
+            source.unroutable = rendering.unroutable;
+            if let Some(key) = rendering.unroutable_key {
+                let (device, topic) = (device_concerned(&source.message), &source.message.topic);
+                state.health.unroutable_records.note(
+                    device,
+                    &key,
+                    &String::from_utf8_lossy(topic),
+                    clock::now(),
+                );
+            }
+        }
         Err(error) => source.error = Some(error),
     }
     if let Some(unsent) = &source.unsent {
