@@ -23,11 +23,11 @@ pub(super) const fn advice_on_silence(language: Language) -> &'static str {
     match language {
         Language::English => {
             "Check the device and its gateway, and use `rookery output list` to see whether the output is paused or \
-             behind."
+             behind. If the device was renamed, `rookery output get` lists the name that its gateway still sends."
         }
         Language::Russian => {
             "Проверьте устройство и его шлюз. Команда `rookery output list` покажет, не приостановлен ли выход и не \
-             отстаёт ли он."
+             отстаёт ли он. Если устройство переименовали, `rookery output get` покажет имя, которое присылает шлюз."
         }
     }
 }

@@ -9,11 +9,11 @@ use super::change::{Changes, insert};
 use super::search::is_application;
 use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
-use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Targets};
+use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Reference, Targets};
 use crate::error::CliError;
-use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
+use crate::output::{note, print_object};
 use crate::pairs;
 use crate::resource::{DEVICE, Pages, REGISTRY};
 
@@ -117,7 +117,25 @@ impl CommandContext {
         let labels = arguments.labels.as_ref().map(|labels| pairs::parse("--labels", labels));
         changes.set("labels", labels.transpose()?.map(|labels| json!(labels)));
         let flags = "--new-name, --description, --topic-aliases, --labels";
-        self.update(&DEVICE, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await
+        let reference = arguments.target.reference();
+        let renamed_child = match &arguments.new_name {
+            Some(new_name) => self.child_name(&reference).await.filter(|name| name != new_name),
+            None => None,
+        };
+        self.update(&DEVICE, &reference, changes, flags, arguments.wait.no_wait).await?;
+        if let Some(name) = renamed_child {
+            note(&format!(
+                "warning: the device reports through a gateway, which identifies it as {name:?}; its reports will stop \
+                 until the gateway sends the new name"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The name of a device that reports through a gateway. The caller's next request reports any error.
+    async fn child_name(&mut self, reference: &Reference) -> Option<String> {
+        let device = DEVICE.find(&mut self.client, reference).await.ok()?;
+        self.summary_of(&device).await.filter(|summary| summary.via_gateway).map(|summary| summary.name)
     }
 
     async fn list_devices(

@@ -85,6 +85,7 @@ export async function devicePage({ id, signal }) {
     fill(details, about(device, registry));
     gateways.update(device, isChild);
   });
+  const openEditor = () => edit('device', device, isChild ? t('gateway.rename_hint') : undefined);
   const sendOfCard = contents.at(-1)?.querySelector('button[name=send]');
   const actions =
     mayReadMessages() &&
@@ -93,7 +94,7 @@ export async function devicePage({ id, signal }) {
       sendOfCard && send,
       mayEdit() && make('button.button', { onclick: () => publish('device', device, registry) }, t('publish')),
       make('a.button', { href: link('trace', { entity: device.id }) }, t('nav.trace')),
-      mayEdit() && make('button.button', { onclick: () => edit('device', device) }, t('edit')),
+      mayEdit() && make('button.button', { onclick: openEditor }, t('edit')),
       mayEdit() && turn.button,
       mayEdit() && make('button.button', { onclick: () => remove('device', device) }, t('delete')),
     );

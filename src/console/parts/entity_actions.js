@@ -17,9 +17,9 @@ function changedEntries(name, before, after) {
 
 /**
  * Name, description, labels, and the aliases of a device. Only what was edited is sent: somebody else may have
- * changed the rest since the page was read.
+ * changed the rest since the page was read. `nameHint` is the text below the name.
  */
-export function edit(kind, entity) {
+export function edit(kind, entity, nameHint = t('name.hint')) {
   const labels = pairs({
     legend: t('labels'),
     name: 'labels',
@@ -58,7 +58,7 @@ export function edit(kind, entity) {
       };
       const node = form(
         { action: t('save'), cancel: close, act },
-        field({ label: t('name'), name: 'name', value: entity.name ?? '', hint: t('name.hint') }),
+        field({ label: t('name'), name: 'name', value: entity.name ?? '', hint: nameHint }),
         field({ label: t('description'), name: 'description', value: entity.description ?? '', maxlength: '256' }),
         labels.node,
         aliases && aliases.node,

@@ -98,13 +98,18 @@ impl<'a> StateMerger<'a> {
                 break;
             }
         }
-        for (StateWrite { mut backlog, count, child, .. }, submitted) in writes.into_iter().zip(in_flight) {
+        for (StateWrite { mut backlog, count, child, state, .. }, submitted) in
+            writes.into_iter().zip(in_flight)
+        {
             match self.commit(submitted).await {
                 Ok(()) => self.finish(&mut backlog, count, &Ok(Some(child))),
                 // The other writer's state is in this node's catalog, so the next round merges into it.
                 Err(NotPublished::Conflict(_)) => {}
                 Err(NotPublished::Refused(_)) if count > 1 => backlog.is_one_by_one = true,
-                Err(NotPublished::Refused(error)) => self.finish(&mut backlog, 1, &Err(error)),
+                Err(NotPublished::Refused(error)) => {
+                    let error = self.full_state_error(&child, state.len()).unwrap_or(error);
+                    self.finish(&mut backlog, 1, &Err(error));
+                }
                 Err(NotPublished::NotNow(error)) => return Err(SendFailure::not_ready("send", error)),
             }
             if let Some(oldest) = backlog.records.front() {
@@ -112,6 +117,19 @@ impl<'a> StateMerger<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Explains that a state is too large, if it is. The record that reaches the limit may be small.
+    fn full_state_error(&self, child: &DeviceId, bytes: usize) -> Option<String> {
+        let bytes_max = self.publisher.host.environment.settings.payload_bytes_max;
+        (bytes > bytes_max).then(|| {
+            format!(
+                "the merged state must have at most {bytes_max} bytes, as limits.payload_bytes_max says (got {bytes}); \
+                 keys never expire, so clear the state with `rookery message delete {} --topic '{}'`",
+                self.publisher.registry,
+                self.publisher.topic_of(child)
+            )
+        })
     }
 
     /// Waits for a write. A fast commit can fail as early as the submission.

@@ -19,7 +19,9 @@ pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -
         PutEntity::Registry { rules: Some(rules), .. } => {
             selector_warnings(catalog, &RegistryId::new(result.id.as_str()), rules).collect()
         }
-        PutEntity::Device { .. } if result.change == PutChange::Updated => of_labels(catalog, result),
+        PutEntity::Device { .. } if result.change == PutChange::Updated => {
+            of_labels(catalog, result).into_iter().chain(of_renamed_child(catalog, result)).collect()
+        }
         PutEntity::Device { .. } | PutEntity::Registry { .. } | PutEntity::Broker { .. } => Vec::new(),
     }
 }
@@ -41,6 +43,20 @@ fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
         Some(format!("{difference}{old_value}: this changes {effect} (--keep-labels {key} prevents that)"))
     };
     result.differences.iter().filter_map(warning).collect()
+}
+
+/// Outputs find a child by its name.
+fn of_renamed_child(catalog: &Catalog, result: &PutResult) -> Option<String> {
+    let before = result.differences.iter().find_map(|difference| match difference {
+        Difference::Value { field: "name", before, .. } => Some(before),
+        _ => None,
+    })?;
+    catalog.reports_via_gateway(catalog.device(&result.id)?).then(|| {
+        format!(
+            "the device reports through a gateway, which identifies it as {before:?}; its reports will stop until the \
+             gateway sends the new name"
+        )
+    })
 }
 
 fn effect_on_rules(catalog: &Catalog, device: &Device, key: &str) -> Option<&'static str> {
