@@ -384,6 +384,7 @@ fn answer_questions(
         time: Arc::new(TimeSync::new(Arc::clone(store), &config.node.data_dir, release.formats.newest())),
         drain: Arc::clone(drain),
         rebalancer: Arc::new(rebalancer),
+        anonymous: config.security.anonymous.clone().map(Arc::new),
         replicas,
         token,
         certificate: Arc::new(CertificateState::default()),

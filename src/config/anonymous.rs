@@ -1,5 +1,6 @@
 //! The settings that let clients without credentials log in.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,6 +25,20 @@ impl AnonymousAccess {
     /// Whether this address of `listen.mqtt`, as it is written in the configuration, admits anonymous clients.
     pub fn covers(&self, address: SocketAddr) -> bool {
         self.addresses.is_empty() || self.addresses.contains(&address)
+    }
+
+    /// Says who is admitted. Omits the addresses, which may differ between nodes that are set up alike.
+    pub fn description(&self) -> String {
+        let mut text = format!("admits anonymous clients as {:?}", self.username);
+        if self.accepts_any_username {
+            text.push_str(", with any username");
+        }
+        if !self.origins.is_empty() {
+            let origins: BTreeSet<_> = self.origins.iter().map(String::as_str).collect();
+            text.push_str(", and pages from ");
+            text.push_str(&Vec::from_iter(origins).join(" "));
+        }
+        text
     }
 
     /// Reads the password: the file's only line. Spaces are part of the password, and blank lines may follow.

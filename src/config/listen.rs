@@ -15,7 +15,7 @@ const PEER_DEFAULT: &str = "127.0.0.1:8550";
 const ADDRESSES_MAX: usize = 64;
 
 /// Ports that browsers leave out of an origin, by scheme.
-const DEFAULT_PORTS: [(&str, &str); 2] = [("https://", ":443"), ("http://", ":80")];
+const DEFAULT_PORTS: [(&str, &str); 2] = [("https", ":443"), ("http", ":80")];
 
 impl ProblemList {
     pub(super) fn listen(&mut self, raw: &RawListen) -> Listen {
@@ -104,11 +104,14 @@ impl ProblemList {
     /// Validates an origin, and normalizes it to the form that browsers send.
     fn origin(&mut self, key: &str, text: &str) -> Option<String> {
         let written = text.to_ascii_lowercase();
-        let found = DEFAULT_PORTS.iter().find_map(|(scheme, port)| {
-            let host = written.strip_prefix(scheme)?;
-            let host = host.strip_suffix(port).unwrap_or(host);
-            let fits = |letter: char| letter.is_ascii_alphanumeric() || "-._:[]".contains(letter);
-            (!host.is_empty() && host.chars().all(fits)).then(|| format!("{scheme}{host}"))
+        // Apps have schemes of their own, as in capacitor://localhost.
+        let found = written.split_once("://").and_then(|(scheme, host)| {
+            let default_port = DEFAULT_PORTS.iter().find(|(known, _)| *known == scheme);
+            let host = default_port.and_then(|(_, port)| host.strip_suffix(port)).unwrap_or(host);
+            let has_only = |part: &str, symbols: &str| {
+                !part.is_empty() && part.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it))
+            };
+            (has_only(scheme, "+-.") && has_only(host, "-._:[]")).then(|| format!("{scheme}://{host}"))
         });
         let origin = found.or_else(|| (text == "*").then(|| text.to_owned()));
         if origin.is_none() {

@@ -8,8 +8,9 @@
 //! [`handshake`] has the texts for failed TLS handshakes, [`limits`] those about limits, and [`rollouts`] those about a
 //! device's rollouts. [`reports`] says when a device last published, and whether it is silent. [`denial`] names the
 //! topic rule that withholds a topic. [`gateways`] has the advice for devices behind gateways, and
-//! [`system_topics`] that for subscribers of `$SYS`.
+//! [`system_topics`] that for subscribers of `$SYS`. [`anonymous`] explains the effects of anonymous access.
 
+pub mod anonymous;
 pub mod denial;
 mod english;
 mod external;

@@ -231,6 +231,10 @@ pub struct NodeWarnings {
     pub warnings: ::prost::alloc::vec::Vec<super::super::fleet::v1::Warning>,
     #[prost(message, repeated, tag = "2")]
     pub notices: ::prost::alloc::vec::Vec<super::super::fleet::v1::Warning>,
+    /// Whom the node admits anonymously, in words that are equal for equal settings. Empty if it admits nobody, and absent
+    /// before release 0.10.
+    #[prost(string, optional, tag = "270")]
+    pub anonymous_access: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for NodeWarnings {
     const NAME: &'static str = "NodeWarnings";
@@ -522,6 +526,9 @@ pub struct DeviceHistory {
     /// The time of the oldest record in the node's connection log, if older records were discarded.
     #[prost(message, optional, tag = "3")]
     pub log_begins_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// When a client that sent the device's name as its username was last admitted as an anonymous client.
+    #[prost(message, optional, tag = "270")]
+    pub anonymous_login_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for DeviceHistory {
     const NAME: &'static str = "DeviceHistory";

@@ -27,6 +27,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::DUPLICATE_NODE_NAME,
     &WarningKind::QUOTAS_DIFFER,
     &WarningKind::DRAIN_RATE_TOO_LOW,
+    &WarningKind::ANONYMOUS_ACCESS_DIFFERS,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
     &WarningKind::SILENCE_UNCHECKED,
@@ -213,6 +214,21 @@ impl WarningKind {
         russian: [
             "Настроенные квоты различаются",
             "Действует значение кластера. Задайте всем узлам одинаковый раздел [quotas] и перезапустите изменённые.",
+        ],
+    };
+
+    /// The nodes do not all admit the same anonymous clients. This is a notice.
+    pub const ANONYMOUS_ACCESS_DIFFERS: Self = Self {
+        code: "anonymous_access_differs",
+        english: [
+            "Anonymous access differs between nodes",
+            "Unless this is intended, give all nodes the same security.anonymous_* settings, and restart those that you \
+             change.",
+        ],
+        russian: [
+            "Анонимный доступ на узлах различается",
+            "Если так не задумано, задайте всем узлам одинаковые параметры security.anonymous_* и перезапустите \
+             изменённые.",
         ],
     };
 

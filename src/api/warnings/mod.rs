@@ -8,7 +8,9 @@
 //! [`certificates`] finds the registries whose devices are about to be locked out.
 //! [`dropped`] gives notices, which have the form of a warning, but may be intended, and so are listed separately.
 //! [`spool`] gives the notice about a lagging spool.
+//! [`anonymous`] gives the notice about nodes that differ in their anonymous access.
 
+pub mod anonymous;
 pub mod certificates;
 pub mod clients;
 pub mod dropped;

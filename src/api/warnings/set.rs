@@ -53,6 +53,14 @@ impl<'a> WarningSet<'a> {
         }
     }
 
+    /// Adds one case about a node, unless the caller has no global role.
+    pub fn add_for_node(&mut self, kind: &WarningKind, node: &str, detail: &str) {
+        if self.query.all_folders {
+            let (node, detail) = (node.to_owned(), plain_text::one_line(detail).into_owned());
+            self.extend(kind.code, 1, [pb::WarningCase { node, detail, ..pb::WarningCase::default() }]);
+        }
+    }
+
     /// Adds what a node has collected for the same query.
     pub fn merge(&mut self, node: &str, warnings: Vec<pb::Warning>) {
         for warning in warnings {

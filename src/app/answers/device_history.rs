@@ -4,13 +4,14 @@ use std::time::Instant;
 
 use prost_types::Timestamp as WireTimestamp;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::actors::session::anonymous::log_mark;
 use rookery_engine::clock;
 use rookery_engine::domain::connection_event::ConnectionEvent;
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::input::pem;
 use rookery_engine::observe::connection_log::{ConnectionRecord, FolderFilter, Query};
-use rookery_engine::observe::refused_clients::{self, RefusedClient};
+use rookery_engine::observe::refused_clients::{self, AnonymousObstacle, RefusedClient};
 use rookery_engine::verify::certificate;
 use rookery_proto::rookery::fleet::v1 as fleet;
 use rookery_proto::rookery::node::v1 as pb;
@@ -18,6 +19,7 @@ use rookery_proto::rookery::node::v1 as pb;
 use super::connection_log::folder_filter;
 use crate::api::convert::{nanoseconds, timestamp};
 use crate::app::file_access;
+use crate::config::AnonymousAccess;
 
 /// Maximum records to scan. A device's last session may be followed by hours of rejections, one per second.
 const RECORDS_MAX: usize = 10_000;
@@ -32,7 +34,11 @@ const REFUSED_MAX: usize = 50;
 ///
 /// # Errors
 /// The connection log files cannot be read.
-pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Result<pb::DeviceHistory, String> {
+pub async fn of_device(
+    environment: &Environment,
+    anonymous: Option<&AnonymousAccess>,
+    asked: pb::AskDevice,
+) -> Result<pb::DeviceHistory, String> {
     let log = environment.event_log.records.clone();
     let folder = folder_filter(environment, &asked.id, &asked.folder_id);
     let query = Query {
@@ -52,7 +58,26 @@ pub async fn of_device(environment: &Environment, asked: pb::AskDevice) -> Resul
         may_be_device(client, &asked) && folder.as_ref().is_none_or(|filter| is_visible(client, filter))
     });
     let refused = refused.into_iter().map(|client| converted(&client, false)).collect();
-    Ok(pb::DeviceHistory { happenings: happenings(records), refused, log_begins_at })
+    let anonymous_login_at = match anonymous.filter(|it| it.accepts_any_username && !asked.name.is_empty()) {
+        Some(access) => last_anonymous_login(environment, access, &asked.name).await?,
+        None => None,
+    };
+    Ok(pb::DeviceHistory { happenings: happenings(records), refused, log_begins_at, anonymous_login_at })
+}
+
+/// When a client last sent `username` and was admitted as the anonymous identity. That identity may be in another
+/// folder than the caller's, so only the time is reported.
+async fn last_anonymous_login(
+    environment: &Environment,
+    access: &AnonymousAccess,
+    username: &str,
+) -> Result<Option<WireTimestamp>, String> {
+    let (log, entity, mark) =
+        (environment.event_log.records.clone(), access.username.clone(), log_mark(username));
+    let reading = tokio::task::spawn_blocking(move || log.last_ending_with(&entity, &mark)).await;
+    let record = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let login = record.filter(|record| record.code == ConnectionEvent::Connected.code());
+    Ok(login.map(|record| timestamp(Timestamp::from_nanoseconds(record.at_ns))))
 }
 
 /// Whether a folder may see a rejected client. An unidentified client has no folder. If its last attempt predates the
@@ -106,9 +131,21 @@ fn is_same(one: &pb::Happening, other: &pb::Happening) -> bool {
 }
 
 /// The clients that this node has rejected, most recent first.
-pub fn refused(count: usize) -> pb::RefusedClients {
-    let clients = refused_clients::newest(count, |_| true);
-    pb::RefusedClients { clients: clients.iter().map(|client| converted(client, true)).collect() }
+pub fn refused(count: usize, anonymous: Option<&AnonymousAccess>) -> pb::RefusedClients {
+    let described = |client: &RefusedClient| {
+        let mut refused = converted(client, true);
+        let details = refused.client.get_or_insert_default();
+        match &client.anonymous_obstacle {
+            Some(AnonymousObstacle::Origin(origin)) => details.origin = origin.to_string(),
+            Some(AnonymousObstacle::Address) => {
+                let addresses = anonymous.iter().flat_map(|access| &access.addresses);
+                details.anonymous_addresses = addresses.map(ToString::to_string).collect();
+            }
+            None => {}
+        }
+        refused
+    };
+    pb::RefusedClients { clients: refused_clients::newest(count, |_| true).iter().map(described).collect() }
 }
 
 fn converted(client: &RefusedClient, with_certificate: bool) -> pb::RefusedClient {

@@ -34,8 +34,8 @@ use rookery_proto::rookery::admin::v1::{
 };
 
 use rookery_proto::rookery::node::v1::{
-    Answer, AskHistory, Backlog, Backlogs, CreateSnapshot, Done, NodeHistory, Question, SecretKeys, answer,
-    question,
+    Answer, AskHistory, AskWarnings, Backlog, Backlogs, CreateSnapshot, Done, NodeHistory, NodeWarnings,
+    Question, SecretKeys, answer, question,
 };
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -52,6 +52,7 @@ use super::setup::token_file::HeldToken;
 use super::time_sync::TimeSync;
 use super::trust::SharedTrust;
 use crate::api::operators;
+use crate::config::AnonymousAccess;
 use crate::logging;
 
 /// How long a shard may take to inspect one of its connections.
@@ -93,6 +94,8 @@ pub struct NodeConditions {
     pub sharing: Arc<SharingMonitor>,
     /// Maintains the node's copy of the cluster time.
     pub time: Arc<TimeSync>,
+    /// `None` if the node admits no anonymous clients.
+    pub anonymous: Option<Arc<AnonymousAccess>>,
 }
 
 /// Handles requests about this node.
@@ -215,24 +218,16 @@ impl NodeAnswers {
                 answer::Answer::AuditRecords(found.map_err(unavailable)?)
             }
             question::Question::Device(asked) => {
-                let history = device_history::of_device(&self.environment, asked);
+                let history =
+                    device_history::of_device(&self.environment, self.conditions.anonymous.as_deref(), asked);
                 answer::Answer::Device(history.await.map_err(unavailable)?)
             }
-            question::Question::RefusedClients(count) => {
-                answer::Answer::RefusedClients(device_history::refused(count as usize))
-            }
+            question::Question::RefusedClients(count) => answer::Answer::RefusedClients(
+                device_history::refused(count as usize, self.conditions.anonymous.as_deref()),
+            ),
             question::Question::Backlogs(count) => answer::Answer::Backlogs(self.backlogs(count).await?),
             question::Question::Sessions(asked) => answer::Answer::Backlogs(self.sessions(asked.ids).await?),
-            question::Question::Warnings(query) => {
-                let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
-                let (environment, store) = (Arc::clone(&self.environment), Arc::clone(&self.store));
-                let identities = Arc::clone(&self.conditions.identities);
-                let drain = Arc::clone(&self.conditions.drain);
-                let collecting = tokio::task::spawn_blocking(move || {
-                    warnings::collect(&environment, &store, &identities, &drain, &query, &backlogs)
-                });
-                answer::Answer::Warnings(collecting.await.map_err(unavailable)?)
-            }
+            question::Question::Warnings(query) => answer::Answer::Warnings(self.warnings(query).await?),
             question::Question::Outputs(asked) => {
                 answer::Answer::Outputs(self.conditions.outputs.reports(asked.ignored_names_of))
             }
@@ -263,6 +258,19 @@ impl NodeAnswers {
                 answer::Answer::Done(Done {})
             }
         })
+    }
+
+    async fn warnings(&self, query: AskWarnings) -> Result<NodeWarnings, Status> {
+        let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
+        let (environment, store) = (Arc::clone(&self.environment), Arc::clone(&self.store));
+        let identities = Arc::clone(&self.conditions.identities);
+        let drain = Arc::clone(&self.conditions.drain);
+        let collecting = tokio::task::spawn_blocking(move || {
+            warnings::collect(&environment, &store, &identities, &drain, &query, &backlogs)
+        });
+        let access =
+            self.conditions.anonymous.as_deref().map(AnonymousAccess::description).unwrap_or_default();
+        Ok(NodeWarnings { anonymous_access: Some(access), ..collecting.await.map_err(unavailable)? })
     }
 
     async fn snapshot(&self, asked: CreateSnapshot) -> Result<answer::Answer, Status> {

@@ -44,7 +44,11 @@ pub fn collect(
             notices.add(&WarningKind::QUOTAS_DIFFER, Affected::Cluster, 0, &detail);
         }
     }
-    NodeWarnings { warnings: warnings.finish(Language::English), notices: notices.finish(Language::English) }
+    NodeWarnings {
+        warnings: warnings.finish(Language::English),
+        notices: notices.finish(Language::English),
+        ..NodeWarnings::default()
+    }
 }
 
 fn name_conflicts(store: &Store, warnings: &mut WarningSet<'_>, notices: &mut WarningSet<'_>) {

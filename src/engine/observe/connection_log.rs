@@ -102,6 +102,17 @@ impl ConnectionLog {
                 && (query.levels.is_empty() || query.levels.contains(&record.level))
         })
     }
+
+    /// The newest record of an entity whose message ends with `suffix`. Blocks, like [`Self::read`].
+    ///
+    /// # Errors
+    /// If the files cannot be read.
+    pub fn last_ending_with(&self, entity: &str, suffix: &str) -> io::Result<Option<ConnectionRecord>> {
+        let encoded = serde_json::Value::from(suffix).to_string();
+        // The opening quote belongs to the start of the message.
+        let part = &encoded[1..];
+        Ok(self.find(1, part, |record| record.entity == entity && record.message.ends_with(suffix))?.pop())
+    }
 }
 
 #[cfg(test)]

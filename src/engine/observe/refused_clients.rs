@@ -21,6 +21,15 @@ pub const CLIENTS_MAX: usize = 1000;
 /// Usernames and client IDs are truncated to this many characters.
 const TEXT_CHARACTERS_MAX: usize = 256;
 
+/// The setting that alone kept a rejected client from being anonymous.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum AnonymousObstacle {
+    /// `security.anonymous_origins` lacks this origin, which is truncated and has only printable ASCII.
+    Origin(Arc<str>),
+    /// `security.anonymous_addresses` lacks the address that the client connected to.
+    Address,
+}
+
 /// One rejected connection attempt. Fields that the client did not send are empty.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempt<'a> {
@@ -36,18 +45,29 @@ pub struct Attempt<'a> {
     /// The folder of that entity.
     pub folder: &'a str,
     pub cause: Cause,
+    pub anonymous_obstacle: Option<&'a AnonymousObstacle>,
 }
 
 impl<'a> Attempt<'a> {
     /// An attempt of which only the address is known.
     pub fn new(address: IpAddr, cause: Cause) -> Self {
         let address = address.to_canonical();
-        Self { address, login: "", client_id: "", certificate: &[], entity: "", folder: "", cause }
+        Self {
+            address,
+            login: "",
+            client_id: "",
+            certificate: &[],
+            entity: "",
+            folder: "",
+            cause,
+            anonymous_obstacle: None,
+        }
     }
 
     /// The key under which attempts are merged into one entry.
     fn key(&self, hasher: &RandomState) -> u64 {
-        hasher.hash_one((self.address, shortened(self.login), self.certificate, self.folder, self.cause))
+        let Self { address, login, certificate, folder, cause, anonymous_obstacle, .. } = *self;
+        hasher.hash_one((address, shortened(login), certificate, folder, cause, anonymous_obstacle))
     }
 }
 
@@ -66,6 +86,7 @@ pub struct RefusedClient {
     /// The folder of that entity.
     pub folder: String,
     pub cause: Cause,
+    pub anonymous_obstacle: Option<AnonymousObstacle>,
     /// The time of the first attempt.
     pub first_at: Instant,
     /// The time of the last attempt.
@@ -107,6 +128,7 @@ impl RefusedClients {
                 entity: attempt.entity.to_owned(),
                 folder: attempt.folder.to_owned(),
                 cause: attempt.cause,
+                anonymous_obstacle: attempt.anonymous_obstacle.cloned(),
                 first_at: now,
                 last_at: now,
                 attempts: 1,

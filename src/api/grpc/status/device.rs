@@ -16,13 +16,14 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::denied_topic::{self, PublishAdvice};
-use super::events::{DiagnosedIdentity, log_begins_at, reason};
+use super::events::{DiagnosedIdentity, anonymous_login_at, log_begins_at, reason};
 use super::scan::on_own_thread;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
+use crate::diagnosis::anonymous::{LoginByName, with_login_by_name};
 use crate::diagnosis::gateways;
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::{RefusedMessage, refused_message};
@@ -153,6 +154,7 @@ impl DiagnosisInput {
         let ClusterAnswers { responses, silent_nodes } = answers;
         let identity = DiagnosedIdentity { catalog: &self.catalog, principal: &self.principal };
         let log_begins_at = log_begins_at(&responses);
+        let anonymous_login_at = anonymous_login_at(&responses);
         let (happenings, evidence) = identity.merge(responses);
         let known = DeviceFacts { log_begins_at, ..self.known(happenings, silent_nodes) };
         let mut finding = diagnose(&known);
@@ -188,6 +190,10 @@ impl DiagnosisInput {
         }
         if finding == Finding::NoCredential && self.may_be_child() {
             words.advice = gateways::advice_before_first_report(language).to_owned();
+        }
+        if let Some(at) = anonymous_login_at {
+            let login = LoginByName { at, name: &self.device.name, id: self.device.id.as_str() };
+            words = with_login_by_name(words, &finding, &known, &login, language);
         }
         let twin = StoredTwin::read(&self.catalog, &self.device, "", known.now);
         if let Some(error) = twin.state_error().filter(|_| twin.expects_json()) {

@@ -34,6 +34,12 @@ pub(super) fn log_begins_at(histories: &[(String, node::DeviceHistory)]) -> Opti
     begins.map(convert::nanoseconds).max().map(Timestamp::from_nanoseconds)
 }
 
+/// When any node last admitted a client anonymously that sent the device's name as its username.
+pub(super) fn anonymous_login_at(histories: &[(String, node::DeviceHistory)]) -> Option<Timestamp> {
+    let times = histories.iter().filter_map(|(_, history)| history.anonymous_login_at.as_ref());
+    times.map(convert::nanoseconds).max().map(Timestamp::from_nanoseconds)
+}
+
 /// The identity to diagnose.
 pub(super) struct DiagnosedIdentity<'a> {
     pub catalog: &'a Catalog,

@@ -38,6 +38,7 @@ use self::directory::DirectoryCache;
 use self::list::DeviceListing;
 use crate::api::names;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::diagnosis::anonymous;
 use crate::diagnosis::language::{self, Language};
 use rookery_engine::actors::session::signer::signer;
 use rookery_engine::verify::authority::CertificateFacts;
@@ -165,6 +166,9 @@ impl StatusService for StatusApi {
                 if let Some((problem, remedy)) = problem_and_remedy(&refused.code, language) {
                     (client.problem, client.remedy) = (problem.to_owned(), remedy.to_owned());
                 }
+                if let Some(obstacle) = anonymous_obstacle(&client, language) {
+                    client.remedy = format!("{obstacle} {}", client.remedy);
+                }
                 if client.entity_id.is_empty() {
                     client.entity_id = owner_since(&client, &catalog).unwrap_or_default();
                 }
@@ -185,6 +189,15 @@ impl StatusService for StatusApi {
         let clients = reading.await.map_err(|_| Status::internal("the certificates could not be read"))?;
         Ok(Response::new(pb::ListRefusedClientsResponse { clients, silent_nodes }))
     }
+}
+
+/// Names the setting that alone kept a client from being anonymous, if there is one.
+fn anonymous_obstacle(client: &pb::RefusedClient, language: Language) -> Option<String> {
+    if !client.origin.is_empty() {
+        return Some(anonymous::unlisted_origin(&client.origin, language));
+    }
+    let addresses = &client.anonymous_addresses;
+    (!addresses.is_empty()).then(|| anonymous::unlisted_address(addresses, language))
 }
 
 /// Adds the correct ID to the remedy if a client sent a name as its username.

@@ -10,7 +10,7 @@ use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::set::WarningSet;
-use crate::api::warnings::{certificates, clients, rollouts, silence, usage};
+use crate::api::warnings::{anonymous, certificates, clients, rollouts, silence, usage};
 use crate::diagnosis::language::Language;
 
 /// The default number of cases listed for each kind.
@@ -49,6 +49,7 @@ pub async fn list(
             clients::add_queue(&mut warnings, *owner, report);
         }
         let mut notices = WarningSet::new(&catalog, &query);
+        anonymous::add_differences(&mut notices, &responses);
         for (node, found) in responses {
             warnings.merge(&node, found.warnings);
             notices.merge(&node, found.notices);

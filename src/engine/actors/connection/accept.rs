@@ -91,9 +91,10 @@ fn begin(
 impl ConnectionActor {
     /// Both the listener and the transport must allow an anonymous login.
     pub(super) fn anonymous_eligibility(&self) -> AnonymousEligibility {
-        match self.admits_anonymous {
-            true => self.link.transport.borrow().anonymous_eligibility(),
-            false => AnonymousEligibility::Ineligible,
+        match self.link.transport.borrow().anonymous_eligibility() {
+            AnonymousEligibility::Ineligible => AnonymousEligibility::Ineligible,
+            _ if !self.admits_anonymous => AnonymousEligibility::UnlistedAddress,
+            of_transport => of_transport,
         }
     }
 

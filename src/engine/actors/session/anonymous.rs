@@ -18,6 +18,7 @@ use super::event_log::without_jwt;
 use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::domain::connection_event::Refusal;
 use crate::mqtt::reason::Reason;
+use crate::observe::refused_clients::AnonymousObstacle;
 use crate::verify::jwt::looks_like_jwt;
 
 /// The connection log truncates a longer username of an anonymous client.
@@ -62,7 +63,9 @@ impl Authenticator {
         // Some libraries send empty strings when no credentials are set.
         let has_credentials = attempt.username.as_ref().is_some_and(|username| !username.is_empty())
             || attempt.password.as_ref().is_some_and(|password| !password.is_empty());
-        match attempt.anonymous {
+        let obstacle = obstacle_of(&attempt.anonymous)
+            .filter(|_| !has_credentials || login.accepts_any_username && !self.can_check(&attempt));
+        let verdict = match attempt.anonymous {
             AnonymousEligibility::Eligible if !has_credentials => {
                 self.by_anonymous(login, attempt, departure)
             }
@@ -78,12 +81,16 @@ impl Authenticator {
                     verdict.decision().await
                 }))
             }
-            AnonymousEligibility::UnlistedOrigin if !has_credentials => {
+            AnonymousEligibility::UnlistedOrigin(_) if !has_credentials => {
                 let reason = "the client's origin is not in security.anonymous_origins";
                 LoginVerdict::Now(Err(refusal(Reason::NotAuthorized, reason, Refusal::AnonymousOrigin, None)))
             }
             _ => self.by_credentials(attempt, departure),
-        }
+        };
+        let Some(obstacle) = obstacle else { return verdict };
+        map_decision(verdict, |decision| {
+            decision.map_err(|refused| LoginRefusal { anonymous_obstacle: Some(obstacle), ..refused })
+        })
     }
 
     /// Whether a local identity, an authenticator or an issuer is responsible for the credentials, valid or not.
@@ -107,17 +114,33 @@ impl Authenticator {
     ) -> LoginVerdict {
         let mark = log_mark(attempt.username.as_deref().unwrap_or_default());
         let (username, password) = login.credentials();
-        match self.by_password(username, password, attempt.client_id, attempt.peer, departure) {
-            LoginVerdict::Now(decision) => LoginVerdict::Now(as_anonymous(decision, mark)),
-            LoginVerdict::Later(pending) => {
-                LoginVerdict::Later(Box::pin(pending.map(|decision| as_anonymous(decision, mark))))
-            }
+        let verdict = self.by_password(username, password, attempt.client_id, attempt.peer, departure);
+        map_decision(verdict, |decision| as_anonymous(decision, mark))
+    }
+}
+
+fn obstacle_of(eligibility: &AnonymousEligibility) -> Option<AnonymousObstacle> {
+    match eligibility {
+        AnonymousEligibility::UnlistedOrigin(origin) | AnonymousEligibility::NoListedOrigins(origin) => {
+            Some(AnonymousObstacle::Origin(Arc::clone(origin)))
         }
+        AnonymousEligibility::UnlistedAddress => Some(AnonymousObstacle::Address),
+        AnonymousEligibility::Eligible | AnonymousEligibility::Ineligible => None,
+    }
+}
+
+fn map_decision(
+    verdict: LoginVerdict,
+    change: impl FnOnce(LoginDecision) -> LoginDecision + 'static,
+) -> LoginVerdict {
+    match verdict {
+        LoginVerdict::Now(decision) => LoginVerdict::Now(change(decision)),
+        LoginVerdict::Later(pending) => LoginVerdict::Later(Box::pin(pending.map(change))),
     }
 }
 
 /// The text that the connection log adds to an anonymous login.
-fn log_mark(sent_username: &str) -> SmolStr {
+pub fn log_mark(sent_username: &str) -> SmolStr {
     const MARK: &str = ", anonymous: true";
     if sent_username.is_empty() {
         return SmolStr::new_static(MARK);

@@ -34,6 +34,7 @@ use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
 use crate::observe::audit_log::AuditLog;
+use crate::observe::refused_clients::AnonymousObstacle;
 use crate::store::CatalogHandle;
 use crate::verify::crl::PresentedCertificate;
 use crate::verify::jwt::looks_like_jwt;
@@ -134,6 +135,7 @@ pub struct LoginRefusal {
     pub known_entity: Option<String>,
     /// The device name of an external identity, which is reported instead of the username.
     pub external_name: Option<SmolStr>,
+    pub anonymous_obstacle: Option<AnonymousObstacle>,
 }
 
 impl LoginRefusal {
@@ -218,7 +220,14 @@ pub(super) fn refusal(
     why: Refusal,
     known_entity: Option<&str>,
 ) -> LoginRefusal {
-    LoginRefusal { code, reason, why, known_entity: known_entity.map(Into::into), external_name: None }
+    LoginRefusal {
+        code,
+        reason,
+        why,
+        known_entity: known_entity.map(Into::into),
+        external_name: None,
+        anonymous_obstacle: None,
+    }
 }
 
 /// A rejection whose text does not reveal whether the username or the password was wrong.

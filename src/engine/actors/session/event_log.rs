@@ -413,6 +413,7 @@ impl EventLog {
             client_id: without_jwt(shown.client_id),
             certificate: shown.certificate,
             entity: refusal.known_entity.as_deref().unwrap_or_default(),
+            anonymous_obstacle: refusal.anonymous_obstacle.as_ref(),
             ..Attempt::new(
                 peer.ip(),
                 Cause {

@@ -14,11 +14,15 @@ use crate::domain::principal::Principal;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
 /// Whether a connection's listener and transport allow an anonymous login.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AnonymousEligibility {
     Eligible,
-    /// Anonymous WebSocket is on, but not for the origin of this client.
-    UnlistedOrigin,
+    /// Anonymous WebSocket is on, but not for this origin.
+    UnlistedOrigin(Arc<str>),
+    /// The client is a page of this origin, and anonymous WebSocket is off.
+    NoListedOrigins(Arc<str>),
+    /// The transport allows it, but the listener does not.
+    UnlistedAddress,
     Ineligible,
 }
 

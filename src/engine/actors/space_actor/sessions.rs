@@ -188,6 +188,7 @@ impl SpaceActor {
 fn unavailable(identity: &ClientIdentity, reason: &'static str) -> LoginRefusal {
     LoginRefusal {
         external_name: None,
+        anonymous_obstacle: None,
         code: Reason::ServerUnavailable,
         reason,
         why: Refusal::ServerUnavailable,

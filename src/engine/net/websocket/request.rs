@@ -12,6 +12,9 @@ use crate::domain::connection_event::{self, Cause};
 /// The longest request. A browser adds all cookies of the domain, and a page cannot prevent that.
 pub const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
+/// How much of an unlisted origin is kept for `rookery refused`.
+const ORIGIN_BYTES_MAX: usize = 100;
+
 /// A key that the library accepts: 16 bytes in Base64.
 const WELL_FORMED_KEY: &str = "AAAAAAAAAAAAAAAAAAAAAA==";
 
@@ -30,7 +33,7 @@ pub struct HttpAnswer {
 }
 
 /// A WebSocket that was opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
     /// Whether the request came from a web page whose origin may not authenticate with a client certificate alone.
     pub has_untrusted_origin: bool,
@@ -152,12 +155,17 @@ fn has_untrusted_origin(headers: &HeaderMap, origins: &[String]) -> bool {
 /// equals `Host` is no exception: without TLS, every site can arrange that by DNS rebinding.
 fn anonymous_eligibility(headers: &HeaderMap, origins: &[String]) -> AnonymousEligibility {
     let mut sent = headers.get_all(header::ORIGIN).iter();
-    if origins.is_empty() {
-        AnonymousEligibility::Ineligible
-    } else if sent.all(|origin| is_listed(origin.to_str().unwrap_or_default(), origins)) {
-        AnonymousEligibility::Eligible
-    } else {
-        AnonymousEligibility::UnlistedOrigin
+    let unlisted = sent.find(|origin| !is_listed(origin.to_str().unwrap_or_default(), origins));
+    // The client chooses these bytes, and operators read them.
+    let shown = unlisted.map(|origin| {
+        let kept = &origin.as_bytes()[..origin.len().min(ORIGIN_BYTES_MAX)];
+        kept.escape_ascii().to_string().into()
+    });
+    match (shown, origins.is_empty()) {
+        (None, false) => AnonymousEligibility::Eligible,
+        (None, true) => AnonymousEligibility::Ineligible,
+        (Some(origin), false) => AnonymousEligibility::UnlistedOrigin(origin),
+        (Some(origin), true) => AnonymousEligibility::NoListedOrigins(origin),
     }
 }
 

@@ -81,8 +81,8 @@ impl WebSocketState {
     }
 
     pub fn anonymous_eligibility(&self) -> AnonymousEligibility {
-        match self.stage {
-            WebSocketStage::Open(opened) => opened.anonymous,
+        match &self.stage {
+            WebSocketStage::Open(opened) => opened.anonymous.clone(),
             _ => AnonymousEligibility::Ineligible,
         }
     }
