@@ -87,7 +87,7 @@ pub(crate) async fn plan(
     let mut warnings =
         definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
     warnings.extend(definition.overlap_warnings());
-    warnings.extend(definition.republish_warnings(catalog, &space));
+    warnings.extend(definition.setting_warnings(catalog, &space));
     let (sealed, opened) = match before {
         Some(before) => (before.secrets.clone(), host.open(before).await),
         None => (BTreeMap::new(), Ok(Secrets::default())),

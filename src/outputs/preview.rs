@@ -79,7 +79,7 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
         message.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), device.as_ref());
     let message = QueuedMessage { retain: retained, ..message.with_client_id(&client_id) };
     let setting_warnings =
-        definition.republish_warnings(catalog, &space).iter().map(ToString::to_string).collect();
+        definition.setting_warnings(catalog, &space).iter().map(ToString::to_string).collect();
     Ok(PreviewResponse { setting_warnings, ..render(catalog, definition, &space, &message) })
 }
 

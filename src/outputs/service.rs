@@ -25,7 +25,6 @@ use tokio::time::{sleep, timeout};
 use crate::backlog::OutputBacklogs;
 use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
 use crate::definition::Definition;
-use crate::definition::local::LocalTargetKind;
 use crate::error::OutputError;
 use crate::expression::STACK_BYTES;
 use crate::health::OutputHealth;
@@ -154,15 +153,12 @@ impl Outputs {
         Ok(self.host.egress.change(command).await?)
     }
 
-    /// The warnings about a stored output with the target `republish`.
+    /// The warnings about a stored output's settings.
     pub async fn setting_warnings(&self, output: Arc<Output>) -> Vec<String> {
-        if LocalTargetKind::of(&output) != Some(LocalTargetKind::Republish) {
-            return Vec::new();
-        }
         let catalog = self.host.environment.catalog.view();
         let warnings = self.aside(async move {
             let definition = Definition::of_stored(&output.definition, &output.space);
-            definition.map(|it| it.republish_warnings(&catalog, &output.space)).unwrap_or_default()
+            definition.map(|it| it.setting_warnings(&catalog, &output.space)).unwrap_or_default()
         });
         warnings.await.unwrap_or_default().iter().map(ToString::to_string).collect()
     }

@@ -530,7 +530,7 @@ pub struct OutputStatus {
     /// the READER role. `List` omits this field and the next.
     #[prost(message, repeated, tag = "21")]
     pub ignored_names: ::prost::alloc::vec::Vec<IgnoredName>,
-    /// Risky or ineffective settings of the target `republish`, each as `SETTING: WARNING`.
+    /// Risky or ineffective settings, each as `SETTING: WARNING`.
     #[prost(string, repeated, tag = "22")]
     pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Records of the target `republish` whose topic read a missing key. A message without any other record also counts

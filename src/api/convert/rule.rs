@@ -1,6 +1,6 @@
 //! Converts topic rules (ACL).
 
-use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::id::{RegistryId, is_value_character};
 use rookery_engine::domain::obstacle::Obstacle;
 use rookery_engine::domain::rights::Right;
@@ -45,7 +45,11 @@ pub fn warnings(catalog: &Catalog, registry: &RegistryId, rules: &[Rule]) -> Vec
             warnings.map(move |advice| format!("rule {number}, {entry:?}: {advice}"))
         })
     });
-    selector_warnings(catalog, registry, rules).chain(of_entries).take(WARNINGS_MAX).collect()
+    selector_warnings(catalog, registry, rules)
+        .chain(name_warning(catalog, registry, rules))
+        .chain(of_entries)
+        .take(WARNINGS_MAX)
+        .collect()
 }
 
 /// Warns about each rule whose selector cannot match what its author meant to select.
@@ -58,6 +62,29 @@ pub fn selector_warnings<'a>(
         let reason = impossible_value(rule).or_else(|| missing_type(catalog, registry, rule))?;
         Some(format!("rule {number} grants nothing, because {reason}"))
     })
+}
+
+/// Warns if a rule reads the name of a device that has none. Examines only the first unnamed devices of the registry,
+/// and the devices that rules select by ID.
+pub fn name_warning(catalog: &Catalog, registry: &RegistryId, rules: &[Rule]) -> Option<String> {
+    const DEVICES_MAX: usize = 100;
+    let selected =
+        rules.iter().filter_map(|rule| catalog.device_of_registry(registry, rule.devices.get("id")?));
+    let unnamed = catalog.unnamed_devices(registry).take(DEVICES_MAX).map(|device| &**device);
+    unnamed.chain(selected).find_map(|device| missing_name(rules, device))
+}
+
+/// Explains the first rule that reads the name of this device, if the device has none.
+pub fn missing_name(rules: &[Rule], device: &Device) -> Option<String> {
+    if !device.name.is_empty() {
+        return None;
+    }
+    let position = rules.iter().position(|rule| rule.applies_to(&device.traits()) && rule.reads_name())?;
+    Some(format!(
+        "rule {} has {{name}}, which grants nothing to devices without a name, such as {}: name them, or use {{id}}",
+        rule_number(position),
+        device.id
+    ))
 }
 
 /// Explains a selector value that no device can have, such as `esp32*`.

@@ -80,8 +80,11 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
         let (what, why) = match *kind {
             IncidentKind::SubscriptionRejected { connection, reason } => {
                 if let Some(affected) = still_unsubscribed(catalog, &incident, connection) {
-                    let reason =
-                        if system_topics::are_requested(topic) { system_topics::ENGLISH } else { reason };
+                    let reason = if system_topics::are_requested(topic) {
+                        system_topics::advice(topic, Language::English)
+                    } else {
+                        reason
+                    };
                     let detail = format!("{topic:?}: {reason}");
                     warnings.add(&WarningKind::SUBSCRIPTION_REJECTED, affected, at.seconds(), &detail);
                 }

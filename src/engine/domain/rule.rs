@@ -157,6 +157,11 @@ impl Rule {
         self.subscribe.iter().any(|entry| names_config(entry))
     }
 
+    /// Whether a pattern or an exception contains the device's name.
+    pub fn reads_name(&self) -> bool {
+        self.publish.iter().chain(&self.subscribe).any(|entry| entry.contains("{name}"))
+    }
+
     /// The label keys of the rule's conditions.
     pub(super) fn condition_keys(&self) -> impl Iterator<Item = &str> {
         self.patterns().filter_map(|pattern| Some(split_condition(pattern).1?.0))

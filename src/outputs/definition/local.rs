@@ -84,7 +84,7 @@ pub(super) fn check(keys: &Keys, target: &TargetKeys, space: &SpaceId) -> Result
 
 impl Definition {
     /// Warns if publishers can choose the topic of the target `republish`, or if the registry has no custom topics.
-    pub fn republish_warnings(&self, catalog: &Catalog, space: &SpaceId) -> Vec<InvalidKey> {
+    pub(super) fn republish_warnings(&self, catalog: &Catalog, space: &SpaceId) -> Vec<InvalidKey> {
         let (TargetKeys::Republish(_), Some(topic)) = (&self.target, &self.key) else { return Vec::new() };
         let mut warnings = Vec::new();
         if let Some(variable) = PUBLISHER_VARIABLES.into_iter().find(|name| topic.variables.contains(name)) {

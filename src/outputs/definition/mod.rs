@@ -6,6 +6,7 @@
 //! [`local`] checks the targets that publish on this server.
 //! [`formats`] detects settings that an older release cannot run.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
+//! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
 pub(crate) mod child;
 mod flaws;
@@ -17,6 +18,7 @@ mod overlap;
 pub(crate) mod secret_url;
 pub(crate) mod split;
 pub(crate) mod target;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -5,7 +5,8 @@
 //!
 //! Reading order: [`compile`] makes a [`tree`]; [`evaluate`] walks the tree under a budget and gives a value or an
 //! [`error`]. It applies [`operators`] and [`functions`], which are built on [`scalars`], [`strings`], [`binary`],
-//! [`times`] and [`senml`]. When an output is saved, [`check`] compares the tree with the [`shape`] of its payloads.
+//! [`times`] and [`senml`]. When an output is saved, [`check`] compares the tree with the [`shape`] of its payloads,
+//! and [`lints`] finds common mistakes.
 
 mod binary;
 mod check;
@@ -13,6 +14,7 @@ mod compile;
 mod error;
 mod evaluate;
 mod functions;
+mod lints;
 mod operators;
 mod scalars;
 mod senml;

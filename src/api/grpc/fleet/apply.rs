@@ -38,7 +38,7 @@ use super::outputs::{FileOutputs, ListedOutput};
 use super::screening::{RevivalPolicy, Screening, repeated_warnings};
 use super::superseded;
 use super::target::PutTarget;
-use super::warnings;
+use super::warnings::PermissionWarnings;
 use crate::api::convert::fleet::{Context, Parts};
 use crate::api::convert::identity::{wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
@@ -125,6 +125,7 @@ struct Apply {
     updated: u64,
     refused: u64,
     revivals: usize,
+    warnings: PermissionWarnings,
 }
 
 impl ApplyContext {
@@ -244,6 +245,7 @@ impl Apply {
             updated: 0,
             refused: 0,
             revivals: 0,
+            warnings: PermissionWarnings::default(),
         }
     }
 
@@ -414,7 +416,7 @@ impl Apply {
                     permission_warnings: self
                         .shared
                         .machine
-                        .read(|it| warnings::of_put(it, &command, &result)),
+                        .read(|it| self.warnings.of_put(it, &command, &result)),
                     superseded_certificates,
                     topic_warnings,
                     revivals,

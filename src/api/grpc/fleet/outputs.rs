@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use prost::Message as _;
+use rookery_egress::error::InvalidKey;
 use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, PutEntity};
 use rookery_engine::domain::id::{BrokerId, RegistryId};
 use rookery_engine::domain::output::Output;
@@ -111,7 +112,7 @@ impl FileOutputs {
             id,
             details,
             topic_warnings,
-            expression_warnings: plan.warnings.into_iter().map(|it| (it.key, it.rule)).collect(),
+            expression_warnings: warnings_by_setting(plan.warnings).into_iter().collect(),
             ..pb::ApplyResponse::default()
         })
     }
@@ -154,4 +155,15 @@ impl FileOutputs {
         let owner = self.machine.read(|catalog| catalog.name_of(&output.space.owner()).to_owned());
         format!("{}/{}", if owner.is_empty() { output.space.as_str() } else { &owner }, output.name)
     }
+}
+
+/// The response has one text for each setting.
+fn warnings_by_setting(warnings: Vec<InvalidKey>) -> BTreeMap<String, String> {
+    let mut texts = BTreeMap::<String, String>::new();
+    for InvalidKey { key, rule } in warnings {
+        let text = texts.entry(key).or_default();
+        text.push_str(if text.is_empty() { "" } else { "; also " });
+        text.push_str(&rule);
+    }
+    texts
 }

@@ -1,6 +1,7 @@
 //! Warns about effects of a fleet file on permissions that its author may not intend.
 
 use std::cell::LazyCell;
+use std::collections::HashSet;
 
 use rookery_engine::domain::catalog::{
     Catalog, Command, Device, Difference, PutChange, PutEntity, PutResult,
@@ -10,19 +11,51 @@ use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::names::Names as _;
 use rookery_outputs::gateways::GatewayBinding;
 
-use crate::api::convert::rule::selector_warnings;
+use crate::api::convert::rule::{missing_name, name_warning, selector_warnings};
 
-/// The warnings about an object that was applied to `catalog`.
-pub(super) fn of_put(catalog: &Catalog, command: &Command, result: &PutResult) -> Vec<String> {
-    let Command::Put(put) = command else { return Vec::new() };
-    match &put.entity {
-        PutEntity::Registry { rules: Some(rules), .. } => {
-            selector_warnings(catalog, &RegistryId::new(result.id.as_str()), rules).collect()
+/// The warnings of one call.
+#[derive(Default)]
+pub(super) struct PermissionWarnings {
+    /// The registries whose rules were found to read a missing name. An import can have a million such devices.
+    warned_of_names: HashSet<RegistryId>,
+}
+
+impl PermissionWarnings {
+    /// The warnings about an object that was applied to `catalog`.
+    pub fn of_put(&mut self, catalog: &Catalog, command: &Command, result: &PutResult) -> Vec<String> {
+        let Command::Put(put) = command else { return Vec::new() };
+        let mut warnings = Vec::new();
+        match &put.entity {
+            PutEntity::Registry { rules: Some(rules), .. } => {
+                let registry = RegistryId::new(result.id.as_str());
+                warnings.extend(selector_warnings(catalog, &registry, rules));
+                warnings.extend(self.once(&registry, || name_warning(catalog, &registry, rules)));
+            }
+            PutEntity::Device { .. } => {
+                if result.change == PutChange::Updated {
+                    warnings.extend(of_labels(catalog, result));
+                    warnings.extend(of_renamed_child(catalog, result));
+                }
+                warnings.extend(self.of_unnamed_device(catalog, result));
+            }
+            PutEntity::Registry { .. } | PutEntity::Broker { .. } => {}
         }
-        PutEntity::Device { .. } if result.change == PutChange::Updated => {
-            of_labels(catalog, result).into_iter().chain(of_renamed_child(catalog, result)).collect()
+        warnings
+    }
+
+    fn of_unnamed_device(&mut self, catalog: &Catalog, result: &PutResult) -> Option<String> {
+        let device = catalog.device(&result.id)?;
+        let rules = catalog.all_rules_of(&device.registry_id)?;
+        self.once(&device.registry_id, || missing_name(rules.list(), device))
+    }
+
+    fn once(&mut self, registry: &RegistryId, find: impl FnOnce() -> Option<String>) -> Option<String> {
+        if self.warned_of_names.contains(registry) {
+            return None;
         }
-        PutEntity::Device { .. } | PutEntity::Registry { .. } | PutEntity::Broker { .. } => Vec::new(),
+        let warning = find()?;
+        self.warned_of_names.insert(registry.clone());
+        Some(warning)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::import::labels;
 
 /// `user_id` is not mapped automatically, because it can also be the ID of a device's owner.
 const NO_ID_COLUMN: &str = "no column is called id or name: choose the MQTT usernames with --map id=COLUMN (for \
-    EMQX, --map id=user_id), or get generated usernames with --map name=COLUMN";
+    EMQX, --map id=user_id --map name=user_id), or get generated usernames with --map name=COLUMN";
 
 /// The `--map` arguments. One column may fill several fields.
 pub struct Mapping(Vec<(Field, String)>);

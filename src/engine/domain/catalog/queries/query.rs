@@ -154,6 +154,14 @@ impl Catalog {
         self.index.devices_by_name.get(DevicesByName::name_key(registry.as_str(), name))
     }
 
+    /// The devices of a registry that have no name, by ID. Visits at most one other device.
+    pub fn unnamed_devices<'a>(
+        &'a self,
+        registry: &RegistryId,
+    ) -> impl Iterator<Item = &'a Arc<Device>> + use<'a> {
+        self.index.devices_by_name.of(registry.as_str()).take_while(|device| device.name.is_empty())
+    }
+
     /// Looks up a broker by name in a folder. An empty name never matches.
     pub fn broker_by_name(&self, folder: &FolderId, name: &str) -> Option<&Arc<Broker>> {
         self.broker(self.named(NameScope::Brokers(folder.clone()), name)?)
