@@ -57,6 +57,10 @@ impl OutputHealth {
         )
     }
 
+    pub(crate) fn is_failing(&self) -> bool {
+        !self.failing.lock().is_empty()
+    }
+
     /// Counts dead letters, and logs when the total reaches 1, 10, 100 and so on.
     pub(crate) fn note_dead(&self, messages: u64) {
         let before = self.dead.fetch_add(messages, Ordering::Relaxed);

@@ -12,13 +12,13 @@ use rookery_engine::store::Urgency;
 use tokio::sync::oneshot;
 
 use crate::definition::split::binding;
+use crate::memory_pool::MemoryPool;
 use crate::turns::RenderThreads;
 
 pub(crate) struct OutputHost {
     pub environment: Arc<Environment>,
     pub egress: Arc<Egress>,
-    /// The memory limit for all outputs together.
-    pub memory_bytes_max: usize,
+    pub memory: Arc<MemoryPool>,
     pub render_threads: RenderThreads,
 }
 
@@ -26,7 +26,7 @@ impl OutputHost {
     pub fn new(egress: Arc<Egress>, memory_bytes_max: usize) -> Self {
         let environment = Arc::clone(&egress.environment);
         let render_threads = RenderThreads::new(environment.budget());
-        Self { environment, egress, memory_bytes_max, render_threads }
+        Self { environment, egress, memory: MemoryPool::new(memory_bytes_max), render_threads }
     }
 
     /// Submits commands to a partition, in order. The result is true once they are applied, or false if this node's

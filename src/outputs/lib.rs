@@ -8,7 +8,8 @@
 //!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
 //!   Bridges detect [`loops`], [`gateways`] decides who may report for a child, and [`republishing`] has the rules of
 //!   the target `republish`. [`recent`] lists the last records that these two targets have left out.
-//! * Scheduling: [`pace`] adapts to the target's speed, and [`turns`] shares the rendering threads between runners.
+//! * Scheduling: [`pace`] adapts to the target's speed. [`turns`] shares the rendering threads between runners, and
+//!   [`memory_pool`] the memory.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
 //!   sample message. [`advice`] recommends settings.
@@ -31,6 +32,7 @@ pub mod health;
 mod host;
 mod line_protocol;
 mod loops;
+mod memory_pool;
 mod pace;
 pub mod plan;
 pub mod preview;

@@ -15,12 +15,11 @@ use rookery_engine::domain::timestamp::Timestamp;
 use tokio::time::Instant;
 
 use super::doubt::{PROBES_MAX, RecordDoubt};
+use super::read_ahead::{LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, ReadAhead};
 use crate::definition::BatchLimits;
 use crate::record::device_of;
 use crate::targets::contract::RecordOutcome;
 
-/// The memory overhead per buffered message.
-pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 320;
 /// With this many publishers held back the whole lane waits, so that an outage does not cause a request per publisher.
 const HOLDS_MAX: usize = 4;
 /// How many topics of blamed messages a lane remembers. At the limit, one is evicted.
@@ -93,7 +92,7 @@ struct Lane {
     weight: usize,
     /// Where the next page begins.
     next: Option<QueuePosition>,
-    is_reading: bool,
+    reads: LaneReads,
     /// Finished and not yet acknowledged.
     done: Vec<DoneRange>,
 }
@@ -132,6 +131,13 @@ fn push_merged(done: &mut Vec<DoneRange>, (range, at): DoneRange) {
         Some(last) if last.0.end == range.start => *last = (last.0.start..range.end, at),
         _ => done.push((range, at)),
     }
+}
+
+/// The next page of a lane.
+pub(super) struct LaneRead {
+    pub lane: LaneId,
+    pub from: Option<QueuePosition>,
+    pub limits: PageLimits,
 }
 
 /// The messages of one batch; never empty.
@@ -197,21 +203,29 @@ impl Lanes {
         self.lanes.len()
     }
 
-    /// Marks the lanes below `weight_max` that have no read in flight as reading, and returns them with their next
+    /// Returns the memory of finished messages and reads to the pool.
+    pub fn release_memory(&mut self, memory: &mut ReadAhead) {
+        memory.release(self.lanes.values_mut().map(|lane| (&mut lane.reads, lane.weight)));
+    }
+
+    /// Reserves a page for each lane that has room and no read in flight, and returns those lanes with their next
     /// positions. The caller must start the reads.
-    pub fn begin_reading(&mut self, weight_max: usize) -> Vec<(LaneId, Option<QueuePosition>)> {
-        let hungry = self.lanes.iter_mut().filter(|(_, lane)| !lane.is_reading && lane.weight < weight_max);
-        let ask = |(partition, lane): (&u16, &mut Lane)| {
-            lane.is_reading = true;
-            (LaneId { partition: *partition, generation: lane.generation }, lane.next)
+    pub fn begin_reading(&mut self, memory: &mut ReadAhead) -> Vec<LaneRead> {
+        let begin = |(partition, lane): (&u16, &mut Lane)| {
+            let limits = memory.begin(&mut lane.reads, lane.weight)?;
+            Some(LaneRead {
+                lane: LaneId { partition: *partition, generation: lane.generation },
+                from: lane.next,
+                limits,
+            })
         };
-        hungry.map(ask).collect()
+        self.lanes.iter_mut().filter_map(begin).collect()
     }
 
     /// Completes a read. `page` is `None` if the read failed.
     pub fn add_page(&mut self, id: LaneId, page: Option<QueuePage>, read_at: Instant) {
         let Some(lane) = self.lane(id) else { return };
-        lane.is_reading = false;
+        lane.reads.finish(page.as_ref());
         let Some(page) = page.filter(|page| !page.messages.is_empty()) else { return };
         // The position went backwards, so the partition was lost and recreated.
         if lane.next.is_some_and(|next| page.first < next) {
@@ -259,7 +273,10 @@ impl Lanes {
             let bytes =
                 free.iter().map(|lane| lane.weight).sum::<usize>() - messages * MESSAGE_OVERHEAD_BYTES;
             // A lane that is not reading is full, so waiting for more messages would only delay it.
-            if messages < limits.messages && bytes < limits.bytes && free.iter().all(|lane| lane.is_reading) {
+            if messages < limits.messages
+                && bytes < limits.bytes
+                && free.iter().all(|lane| lane.reads.is_reading())
+            {
                 return Gathered::Until(hold_due.map_or(due, |other| other.min(due)));
             }
         }
@@ -352,6 +369,7 @@ mod tests {
     use rookery_engine::mqtt::qos::QoS;
 
     use super::*;
+    use crate::memory_pool::MemoryPool;
     use crate::runner::doubt::{RETRY, SendRetries};
     use rookery_egress::failure::SendFailure;
 
@@ -361,8 +379,14 @@ mod tests {
         QueuePosition { number, offset: number }
     }
 
+    fn read(lanes: &mut Lanes) -> Vec<LaneId> {
+        let mut memory = ReadAhead::new(&MemoryPool::new(64 << 20));
+        memory.set_terms(32 << 20, true, lanes.len());
+        lanes.begin_reading(&mut memory).iter().map(|read| read.lane).collect()
+    }
+
     /// Completes each requested read with these messages, and starts the next reads.
-    fn feed(lanes: &mut Lanes, asked: &[(LaneId, Option<QueuePosition>)], numbers: Range<u64>, now: Instant) {
+    fn feed(lanes: &mut Lanes, asked: &[LaneId], numbers: Range<u64>, now: Instant) {
         let message = Arc::new(QueuedMessage::new(
             Timestamp::default(),
             "t".into(),
@@ -371,7 +395,7 @@ mod tests {
             Bytes::new(),
         ));
         let messages: Vec<_> = numbers.clone().map(|_| Arc::clone(&message)).collect();
-        for (id, _) in asked {
+        for id in asked {
             lanes.add_page(
                 *id,
                 Some(QueuePage {
@@ -382,7 +406,7 @@ mod tests {
                 now,
             );
         }
-        lanes.begin_reading(usize::MAX);
+        read(lanes);
     }
 
     fn batch(lanes: &mut Lanes, now: Instant) -> Vec<LaneMessage> {
@@ -401,7 +425,7 @@ mod tests {
     fn a_lane_is_in_one_batch_at_a_time_and_acknowledges_only_what_is_done() {
         let (mut lanes, now) = (Lanes::default(), Instant::now());
         lanes.set_partitions(0b11);
-        let asked = lanes.begin_reading(1);
+        let asked = read(&mut lanes);
         feed(&mut lanes, &asked, 5..7, now);
         let mut first = batch(&mut lanes, now);
         assert_eq!(places(&first), [(0, 5), (0, 6), (1, 5)]);
@@ -433,7 +457,7 @@ mod tests {
             let mut lanes = Lanes::new(is_strict);
             let now = Instant::now();
             lanes.set_partitions(1);
-            let (id, _) = lanes.begin_reading(1)[0];
+            let id = read(&mut lanes)[0];
             let page =
                 QueuePage { messages: ["a", "b", "a", "b"].map(message).into(), ..QueuePage::default() };
             lanes.add_page(id, Some(page), now);
@@ -462,7 +486,7 @@ mod tests {
         for begins_anew in [false, true] {
             let (mut lanes, now) = (Lanes::default(), Instant::now());
             lanes.set_partitions(1);
-            let asked = lanes.begin_reading(1);
+            let asked = read(&mut lanes);
             feed(&mut lanes, &asked, 5..8, now);
             let old = batch(&mut lanes, now);
             if begins_anew {

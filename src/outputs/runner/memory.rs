@@ -1,55 +1,71 @@
 //! The memory that the rendered records of one output may use.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 
-#[derive(Default)]
-struct Usage {
-    used: usize,
-    limit: usize,
-}
+use crate::memory_pool::{MemoryAccount, MemoryPool, PoolCharge};
 
-#[derive(Default)]
-pub(super) struct RecordMemory(watch::Sender<Usage>);
+pub(super) struct RecordMemory {
+    pub account: Arc<MemoryAccount>,
+    /// The limit of an output that is alone on its node.
+    lone_bytes_max: usize,
+    /// Can exceed what the account holds, because a batch always has the records of at least one message.
+    used: watch::Sender<usize>,
+}
 
 /// The bytes of one batch. They are released on drop.
 pub(super) struct MemoryCharge {
-    memory: watch::Sender<Usage>,
+    used: watch::Sender<usize>,
     bytes: usize,
+    pooled: PoolCharge,
 }
 
 impl RecordMemory {
-    pub fn set_limit(&self, bytes: usize) {
-        let bytes = bytes.max(1);
-        self.0.send_if_modified(|usage| std::mem::replace(&mut usage.limit, bytes) != bytes);
+    pub fn new(pool: &Arc<MemoryPool>) -> Self {
+        Self { account: pool.account(), lone_bytes_max: pool.total() / 2, used: watch::Sender::new(0) }
+    }
+
+    /// Also wakes a waiting batch, because the pool may have more room by now.
+    pub fn set_terms(&self, guarantee: usize, may_borrow: bool) {
+        self.account.set_terms(guarantee, may_borrow);
+        self.used.send_modify(|_| {});
     }
 
     pub fn limit(&self) -> usize {
-        self.0.borrow().limit
+        self.account.limit().min(self.lone_bytes_max).max(1)
     }
 
     pub fn free(&self) -> usize {
-        let usage = self.0.borrow();
-        usage.limit.saturating_sub(usage.used)
+        self.limit().saturating_sub(*self.used.borrow())
     }
 
     pub async fn until_free(&self) {
-        drop(self.0.subscribe().wait_for(|usage| usage.used < usage.limit).await);
+        drop(self.used.subscribe().wait_for(|used| *used < self.limit()).await);
     }
 
     pub fn charge(&self) -> MemoryCharge {
-        MemoryCharge { memory: self.0.clone(), bytes: 0 }
+        MemoryCharge { used: self.used.clone(), bytes: 0, pooled: self.account.charge() }
     }
 }
 
 impl MemoryCharge {
+    /// Reserves up to `bytes` until the next [`Self::add`], and returns how many.
+    pub fn reserve(&mut self, bytes: usize) -> usize {
+        self.pooled.grow(bytes)
+    }
+
     pub fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
-        self.memory.send_modify(|usage| usage.used += bytes);
+        self.pooled.shrink_to(self.bytes);
+        self.used.send_modify(|used| *used += bytes);
     }
 }
 
 impl Drop for MemoryCharge {
     fn drop(&mut self) {
-        self.memory.send_modify(|usage| usage.used -= self.bytes);
+        // First, so that the batch that is woken finds the room.
+        self.pooled.shrink_to(0);
+        self.used.send_modify(|used| *used -= self.bytes);
     }
 }

@@ -1,5 +1,6 @@
 //! Runs one output on this node: reads ahead in its [`lanes`], starts a [`delivery`] for each batch, and acknowledges
-//! the finished messages.
+//! the finished messages. [`read_ahead`] sizes the reads, and the output's [`progress`] decides whether it may borrow
+//! memory for them.
 //!
 //! A delivery begins with [`rendering`], within the output's [`memory`]. It tracks its [`pending`] records, and weighs
 //! the evidence for a record in [`doubt`]. [`shared`] is the state that all batches have in common.
@@ -9,6 +10,8 @@ mod doubt;
 mod lanes;
 mod memory;
 mod pending;
+mod progress;
+mod read_ahead;
 mod rendering;
 mod shared;
 
@@ -31,9 +34,12 @@ use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
 use self::delivery::deliver;
 use self::doubt::{RETRY, TargetEvidence};
-use self::lanes::{Gathered, LaneId, Lanes, MESSAGE_OVERHEAD_BYTES};
+use self::lanes::{Gathered, LaneId, LaneRead, Lanes};
 use self::memory::RecordMemory;
+use self::progress::Progress;
+use self::read_ahead::ReadAhead;
 use self::shared::RunnerState;
+use crate::definition::BatchLimits;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::pace::now;
@@ -46,10 +52,8 @@ use crate::turns::{TurnQueue, ValueMemory};
 const ACKNOWLEDGE_WAIT: Duration = Duration::from_millis(200);
 /// How long a stopping runner waits for responses, and then for its acknowledgements to commit.
 const STOP_WAIT: Duration = Duration::from_secs(2);
-/// Maximum bytes per read from a queue.
-const PAGE_BYTES_MAX: usize = 256 * 1024;
-/// A lane may hold one page in a batch, and read one ahead.
-const PAGES_PER_LANE: usize = 2;
+/// How often a runner with a loan checks whether other outputs need the memory.
+const LOAN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Pooled connections are closed after one to two times this idle time, before firewalls typically drop them.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
@@ -58,7 +62,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 pub(crate) struct RunnerOrders {
     /// The partitions to read, as a bit mask.
     pub partitions: u64,
-    /// The runner's share of the memory for outputs.
+    /// The runner's guaranteed share of the memory for outputs.
     pub memory_bytes: usize,
 }
 
@@ -79,6 +83,8 @@ struct Runner {
     /// The queue reads in flight. There is at most one per lane, which bounds the `pages` channel.
     requests: BTreeMap<u16, PendingRequest>,
     pages: mpsc::UnboundedSender<(LaneId, Option<QueuePage>)>,
+    read_ahead: ReadAhead,
+    progress: Progress,
 }
 
 /// Runs the output until the supervisor drops the `orders` sender.
@@ -116,8 +122,14 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
         () = until_stopped(&mut orders) => return Ok(()),
     };
     let (pages, mut answers) = mpsc::unbounded_channel();
-    let mut runner =
-        Runner { state: Arc::clone(&state), batches: JoinSet::new(), requests: BTreeMap::new(), pages };
+    let mut runner = Runner {
+        state: Arc::clone(&state),
+        batches: JoinSet::new(),
+        requests: BTreeMap::new(),
+        pages,
+        read_ahead: ReadAhead::new(&state.host.memory),
+        progress: Progress::Delivering(now()),
+    };
     let mut background = state.target.run();
     let mut acknowledge_at = None;
     let mut idle_checks = interval(IDLE_MAX);
@@ -131,14 +143,20 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             state.lanes.lock().set_partitions(partitions);
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
         }
-        // Half of the memory is for messages, and half for their records.
-        runner.read(wanted.memory_bytes / 2);
-        state.memory.set_limit(wanted.memory_bytes / 2);
+        runner.update_memory(wanted.memory_bytes);
+        if runner.progress == Progress::Stalled && runner.must_repay() {
+            tokio::select! {
+                () = runner.start_over(partitions) => continue,
+                () = &mut background => continue,
+            }
+        }
+        runner.read();
         let batch_at = runner.start_batches();
         if acknowledge_at.is_none() && state.lanes.lock().has_done() {
             acknowledge_at = Some(now() + ACKNOWLEDGE_WAIT);
         }
-        let wake_at = batch_at.into_iter().chain(acknowledge_at).min();
+        let loan_check_at = runner.has_loan().then(|| now() + LOAN_CHECK_INTERVAL);
+        let wake_at = [batch_at, acknowledge_at, loan_check_at].into_iter().flatten().min();
         tokio::select! {
             Some(first) = answers.recv() => {
                 let (mut lanes, now) = (state.lanes.lock(), now());
@@ -175,6 +193,7 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
             Ok((definition, target, secrets)) => {
                 let renderer = Renderer::new(definition, output.space.clone(), output.id.to_string());
                 let lanes = Lanes::new(target.transactional().is_some()).into();
+                let memory = RecordMemory::new(&host.memory);
                 return RunnerState {
                     host,
                     output,
@@ -184,7 +203,7 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
                     target,
                     secrets,
                     lanes,
-                    memory: RecordMemory::default(),
+                    memory,
                     rendering: TurnQueue::default(),
                     values: ValueMemory::default(),
                     pace: Arc::default(),
@@ -200,16 +219,42 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
 }
 
 impl Runner {
-    fn read(&mut self, memory_bytes: usize) {
-        let RunnerState { host, output, lanes, .. } = &*self.state;
+    fn update_memory(&mut self, guarantee: usize) {
+        let RunnerState { lanes, health, pace, memory, .. } = &*self.state;
+        let is_failing = health.is_failing() || now() < pace.paused_until();
         let mut lanes = lanes.lock();
-        let share = memory_bytes / lanes.len().max(1) / PAGES_PER_LANE;
-        // Half is for message content, and half for the per-message overhead.
-        let bytes_max = (share / 2).clamp(1, PAGE_BYTES_MAX);
-        let messages_max = (bytes_max / MESSAGE_OVERHEAD_BYTES).max(1) as u32;
-        for (lane, from) in lanes.begin_reading(2 * bytes_max + MESSAGE_OVERHEAD_BYTES) {
-            let read =
-                QueueRead { queue: output.id, from, messages_max, bytes_max: bytes_max as u32, waits: true };
+        self.progress = self.progress.next(lanes.has_done(), is_failing, now());
+        // Half of the memory is for messages, and half for their records.
+        self.read_ahead.set_terms(guarantee / 2, self.progress.may_borrow(), lanes.len());
+        memory.set_terms(guarantee / 2, self.progress.may_borrow());
+        lanes.release_memory(&mut self.read_ahead);
+    }
+
+    fn has_loan(&self) -> bool {
+        self.read_ahead.account.has_loan() || self.state.memory.account.has_loan()
+    }
+
+    fn must_repay(&self) -> bool {
+        self.state.host.memory.is_short() && self.has_loan()
+    }
+
+    /// Repays the loan of a stalled output: drops all unfinished messages, which are then read again within the
+    /// guarantee. A pause that the target has asked for stays in effect.
+    async fn start_over(&mut self, partitions: u64) {
+        self.stop(partitions).await;
+        self.state.is_stopping.send_replace(false);
+        self.requests.clear();
+        let mut lanes = self.state.lanes.lock();
+        lanes.set_partitions(0);
+        lanes.set_partitions(partitions);
+    }
+
+    fn read(&mut self) {
+        let RunnerState { host, output, lanes, .. } = &*self.state;
+        let reads = lanes.lock().begin_reading(&mut self.read_ahead);
+        for LaneRead { lane, from, limits } in reads {
+            let (messages_max, bytes_max) = (limits.messages_max() as u32, limits.bytes_max() as u32);
+            let read = QueueRead { queue: output.id, from, messages_max, bytes_max, waits: limits.waits };
             let pages = self.pages.clone();
             let request = host
                 .environment
@@ -222,9 +267,11 @@ impl Runner {
     /// Starts the batches that are due, and returns when the next one will be.
     fn start_batches(&mut self) -> Option<Instant> {
         let definition = &self.state.renderer.definition;
+        // A batch that waits to be filled would keep its loan for up to an hour.
+        let wait = if self.must_repay() { Duration::ZERO } else { definition.batch.wait };
+        let limits = BatchLimits { wait, ..definition.batch };
         while self.batches.len() < definition.parallel.min(self.state.target.parallel_max()) {
-            let gathered =
-                self.state.lanes.lock().gather(definition.batch, definition.is_one_by_one(), now());
+            let gathered = self.state.lanes.lock().gather(limits, definition.is_one_by_one(), now());
             match gathered {
                 Gathered::Batch(batch) => drop(self.batches.spawn(deliver(Arc::clone(&self.state), batch))),
                 Gathered::Until(due) => return Some(due),
@@ -243,8 +290,8 @@ impl Runner {
         }
     }
 
-    /// Waits briefly for batches in flight, and acknowledges them. The next runner resends anything unacknowledged.
-    async fn stop(mut self, partitions: u64) {
+    /// Waits briefly for batches in flight, and acknowledges them. Anything unacknowledged is sent again later.
+    async fn stop(&mut self, partitions: u64) {
         self.state.is_stopping.send_replace(true);
         let _late = timeout(STOP_WAIT, async { while self.batches.join_next().await.is_some() {} }).await;
         self.batches.shutdown().await;

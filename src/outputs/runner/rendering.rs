@@ -20,7 +20,7 @@ use crate::turns::TURN;
 const RENDERED_BYTES_FACTOR: usize = 2;
 /// The memory overhead per record, besides its body and key.
 const RECORD_OVERHEAD_BYTES: usize = 192;
-/// Memory is charged at the end of a turn, so this bounds how far concurrent turns can exceed the limit.
+/// The memory that a turn reserves before it knows the size of its records.
 const TURN_BYTES_MAX: usize = 1 << 20;
 /// A batch with expensive expressions is sent incomplete after this much rendering.
 const RENDERING_MAX: Duration = Duration::from_secs(5);
@@ -75,7 +75,7 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
 impl RenderedBatch {
     fn take_turn(mut self, state: &RunnerState) -> Self {
         let catalog = state.host.environment.catalog.view();
-        let bytes_max = state.memory.free().min(TURN_BYTES_MAX);
+        let bytes_max = self.charge.reserve(state.memory.free().min(TURN_BYTES_MAX));
         let started = now();
         let mut bytes = 0;
         while let Some(source) = self.rest.pop_front() {
