@@ -144,6 +144,8 @@ def life_of_a_device():
         has_row(browser, "interval pending 30 60")
         has_row(browser, f"serial pending {SERIAL}")
         closed(browser)
+        browser.press("Resend config")
+        browser.says("The stored config was sent again.")
         for payload in ("never", "reboot"):
             browser.press("Send a command")
             browser.write("Payload", payload)

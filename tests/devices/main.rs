@@ -157,6 +157,15 @@ cases!(twins {
     concurrent_patches,
 });
 
+cases!(resend {
+    one_device,
+    many_devices,
+    a_rollout_is_not_disturbed,
+    a_newer_config_is_never_overtaken,
+    needs_format_10,
+    live_messages_pass_50000_children,
+});
+
 cases!(history { usage_shows_finished_rollouts_and_commands });
 
 cases!(rollouts {

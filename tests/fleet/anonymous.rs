@@ -22,9 +22,22 @@ async fn code(site: &Site, connect: &Connect) -> u8 {
 }
 
 /// The CONNACK code for a WebSocket client without credentials.
+/// The address of the node's plain listener that starts with `host`.
+fn plain_listener(site: &Site, host: &str) -> SocketAddr {
+    let lines = site.node.output().all();
+    let line =
+        lines.iter().find(|line| line.contains("mqtt") && !line.contains("mqtts") && line.contains(host));
+    let word = line.and_then(|line| line.split_whitespace().find(|word| word.starts_with(host)));
+    word.expect("the node prints its listeners").parse().expect("it is an address")
+}
+
 async fn websocket_code(address: SocketAddr, headers: &[&str]) -> u8 {
+    websocket_login_code(address, headers, &Connect::new("c")).await
+}
+
+async fn websocket_login_code(address: SocketAddr, headers: &[&str], connect: &Connect) -> u8 {
     let mut socket = WebSocket::open(Wire::tcp(address).await.expect("the node listens"), headers).await;
-    socket.send(&frame(BINARY, &Connect::new("c").encode())).await;
+    socket.send(&frame(BINARY, &connect.encode())).await;
     let Packet::ConnAck { code, .. } = socket.packet().await else {
         panic!("the first packet is not a CONNACK")
     };
@@ -110,11 +123,7 @@ fn anonymous_access_can_be_limited_to_some_addresses_and_origins() {
     site.node.wait_for_log(|line| line.contains("pages from http://laps.lan,"), "the startup warning");
     site.must(&format!("broker create lab --id lab --password {PASSWORD}"));
     for (host, expected) in [("127.0.0.1:", NOT_AUTHORIZED), ("127.0.0.2:", 0)] {
-        let lines = site.node.output().all();
-        let line =
-            lines.iter().find(|line| line.contains("mqtt") && !line.contains("mqtts") && line.contains(host));
-        let word = line.and_then(|line| line.split_whitespace().find(|word| word.starts_with(host)));
-        let address = word.expect("the node prints its listeners").parse().expect("it is an address");
+        let address = plain_listener(&site, host);
         run(async {
             assert_eq!(Client::tcp(address).await.connect(&Connect::new("c")).await, expected, "{host}");
             assert_eq!(
@@ -139,4 +148,41 @@ fn anonymous_access_can_be_limited_to_some_addresses_and_origins() {
             }
         });
     }
+}
+
+/// The operator was told to add the page's origin, which nothing named, or else to give the client an ID.
+#[test]
+fn refused_names_the_origin_or_the_address() {
+    let directory = janitor::new_directory("anonymous-");
+    let file = directory.join("password");
+    std::fs::write(&file, PASSWORD).expect("the directory is writable");
+    let mut launch = Launch::new(Path::new(binary()), &directory.join("node"));
+    let flags = "--mqtt 127.0.0.1:0,127.0.0.2:0 --anonymous-addresses 127.0.0.2:0 --anonymous-username lab \
+                 --anonymous-any-username --anonymous-origins capacitor://localhost";
+    launch.arguments = flags.split(' ').map(str::to_owned).collect();
+    launch.arguments.extend(["--anonymous-password-file".to_owned(), file.display().to_string()]);
+    let site = Site { node: Node::launch(launch), folder: directory };
+    site.must(&format!("broker create lab --id lab --password {PASSWORD}"));
+    let (closed, open) = (plain_listener(&site, "127.0.0.1:"), plain_listener(&site, "127.0.0.2:"));
+    let hostile = format!("Origin: http://\"<b>\t{}", "x".repeat(500));
+    run(async {
+        assert_eq!(websocket_code(open, &["Origin: capacitor://localhost"]).await, 0);
+        assert_eq!(websocket_code(open, &[&hostile]).await, NOT_AUTHORIZED);
+        let stranger = Connect::new("c").login("DVES_USER", "DVES_PASS");
+        assert_ne!(websocket_login_code(open, &["Origin: http://laps.lan:3000"], &stranger).await, 0);
+        assert_ne!(Client::tcp(closed).await.connect(&stranger).await, 0);
+        assert_ne!(Client::tcp(closed).await.connect(&Connect::new("c").login("lab", "wrong")).await, 0);
+    });
+    let refused = site.json(&["refused"]);
+    let remedies: Vec<_> = refused
+        .as_array()
+        .expect("it is a list")
+        .iter()
+        .filter_map(|client| client["remedy"].as_str())
+        .collect();
+    let [wrong_password, address, with_username, escaped] = remedies[..] else { panic!("{refused}") };
+    assert!(!wrong_password.contains("anonymous"), "{wrong_password}");
+    assert!(address.contains("security.anonymous_addresses") && address.contains("127.0.0.2:"), "{address}");
+    assert!(with_username.contains("origin \"http://laps.lan:3000\" is not in"), "{with_username}");
+    assert!(escaped.contains(&format!(r#""http://\"<b>\t{}" is not in"#, "x".repeat(88))), "{escaped}");
 }

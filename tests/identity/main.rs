@@ -40,7 +40,13 @@ cases!(http_authentication {
     wrong_passwords_wait_behind_other_addresses,
     a_hanging_service_delays_no_other_client,
 });
-cases!(anonymous { only_unknown_usernames, a_new_device_on_a_lagging_node, pages_of_listed_origins });
+cases!(anonymous {
+    only_unknown_usernames,
+    a_new_device_on_a_lagging_node,
+    a_name_as_the_username,
+    nodes_that_differ,
+    pages_of_listed_origins
+});
 cases!(emqx { ignored_fields_are_named, the_manual_page });
 cases!(existing_credentials {
     shared_secret,

@@ -15,6 +15,7 @@ cases!(mosquitto_conformance in conformance { brief_conditions(mosquitto) });
 
 cases!(refusals in refusals { items_continue, retry_after_holds_all_batches });
 cases!(containment in containment { invalid_answers, records_count_as_memory });
+cases!(borrowing in borrowing { beside_idle_outputs, from_a_target_that_is_down });
 cases!(kafka_leaders in kafka_leaders {
     unreachable_leader,
     bootstrap_broker_is_retired,
@@ -115,9 +116,9 @@ cases!(bridge_replies in bridge_replies { copied_properties(mosquitto), ring_wit
 cases!(bridge_filters in bridge_filters { widened_filter(mosquitto) });
 
 cases!(children in children { who_may_report, bad_records_and_backlogs, backlogs_over_the_quota });
-cases!(merging in merging { partial_reports, ignored_names });
-cases!(republish in republish { topics_and_loops, configs });
-cases!(gateway_recipes in gateway_recipes { as_printed });
+cases!(merging in merging { partial_reports, ignored_names, renamed_child });
+cases!(republish in republish { topics_and_loops, configs, unroutable_records, deleted_devices });
+cases!(gateway_recipes in gateway_recipes { as_printed, retained_copies });
 
 cases!(recipes in recipes {
     webhook_when_silent,
@@ -130,6 +131,7 @@ cases!(payloads in payloads {
     client_id_on_every_path,
     expensive_search,
     flawed_expressions,
+    settings_that_can_never_work,
     draft_is_checked_like_a_saved_output,
 });
 

@@ -120,6 +120,12 @@ def system_topics(stage):
     assert all("/readyz" in it["detail"] for it in until_affected(fleet, "subscription_rejected", "d1", REGISTRY))
     for subject in (("device", "why", "d1"), ("registry", "why", REGISTRY)):
         until(lambda it=subject: "/metrics" in fleet.node.attempt(*it).stdout, f"{subject} explains $SYS")
+    shared = "$share/backend/$SYS/brokers/+/clients/#"
+    client = RawClient.connected(fleet.node, "d2")
+    same(client.try_subscribe(shared), [False])
+    details = {it["entityId"]: it["detail"] for it in until_affected(fleet, "subscription_rejected", "d1", "d2", REGISTRY)}
+    assert "no $SYS" in details["d2"] and "$lifecycle/+/connected" in details["d2"], details
+    until(lambda: "$lifecycle/+/connected" in fleet.node.attempt("device", "why", "d2").stdout, "why explains $share")
 
 
 def stalls_and_drops(stage):

@@ -12,7 +12,7 @@ from cases.existing_credentials import ISSUER, SECRET, token
 from cases.http_authentication import EXTERNAL, Service
 from clients import ACCEPTED, BAD_LOGIN, BANNED, NOT_AUTHORIZED, UNAVAILABLE, Client
 from mqtt_fleet import AUDIENCE, PASSWORD, REGISTRY, MqttFleet
-from nodes import Node, cluster
+from nodes import TOKEN, Node, cluster
 from stage import HOST, PATIENCE_S, same, until
 
 MQTTJS = pathlib.Path(__file__).resolve().parents[2] / "clients/node_modules/mqtt/dist/mqtt.min.js"
@@ -132,6 +132,45 @@ def a_new_device_on_a_lagging_node(stage):
 
     name = until(connect_new_device, "a new device is accepted")
     until(lambda: f'connected, login: "{name}"' in follower.run("device", "logs", name), "the device's own login")
+
+
+def a_name_as_the_username(stage):
+    """`device why` advised checking the network, while the device's client was connected anonymously."""
+    node = Node(stage, settings=settings(stage)).up()
+    open_fleet(stage, node)
+
+    def why(name):
+        return node.attempt("device", "why", name).stdout
+
+    create_device(node, "loc")
+    same(identity_of(node, "local", PASSWORD), "guest")
+    said = " ".join(until(lambda: "anonymous client" in (text := why("local")) and text, "the explanation").split())
+    assert "its ID is local-id" in said and "network" not in said, said
+    assert "anonymous" not in why("loc")
+    Client(stage, node.ports["mqtt"], "local-id", password=PASSWORD).leave()
+    until(lambda: "anonymous" not in why("local"), "the explanation ends with the device's own login")
+
+
+def nodes_that_differ(stage):
+    """No status command mentioned a node on which anonymous access was still on."""
+    nodes = cluster(stage, long_lease=True, settings=settings(stage))
+    open_fleet(stage, nodes[0])
+
+    def open_nodes(token=TOKEN):
+        code, answer = nodes[0].rest("GET", "/rookery/v1/warnings", token=token)
+        assert code == 200 and not answer["warnings"], answer
+        notices = [it for it in answer["notices"] if it["kind"] == "anonymous_access_differs"]
+        return sorted(case["node"] for it in notices for case in it["cases"])
+
+    same(open_nodes(), [])
+    nodes[1].stop()
+    for key in settings(stage):
+        del nodes[1].environment[key]
+    nodes[1].up()
+    until(lambda: open_nodes() == ["n1", "n3"], open_nodes)
+    until(lambda: nodes[0].attempt("status", "--strict").returncode == 0, "the notice does not fail --strict")
+    assert 'n3 admits anonymous clients as "guest"' in " ".join(nodes[0].run("status").split())
+    same(open_nodes(nodes[0].token("--grant", "default=admin")), [])
 
 
 def serve_page(stage):

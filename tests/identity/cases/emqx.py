@@ -66,8 +66,10 @@ def the_manual_page(stage):
     def connect(username, password, **options):
         return Client(stage, node.ports["mqtt"], username, password=password, **options)
 
+    backend = connect("backend", "b4ckend")
+    events = connect("backend", "b4ckend").subscribe("sys/clients/th2-1/+")
     sensor, hmi = connect("th2-1", "s3cret", client_id="hall"), connect("hmi", "panel").subscribe("#")
-    fan, backend = connect("fan-7", EXTERNAL).subscribe("#"), connect("backend", "b4ckend")
+    fan = connect("fan-7", EXTERNAL).subscribe("#")
     same([sensor.try_publish(it) for it in ("dt/hall/up", "dt/other/up", "room/12")], [True, False, False])
     assert not fan.try_publish("sensor/temperature")
     for topic in ("plant/secret/key", "plant/line", "room/13", "room/12"):
@@ -80,3 +82,25 @@ def the_manual_page(stage):
     same(len(fan.heard()), 2)
     until(lambda: webhook.requests, "the webhook's request")
     same(json.loads(webhook.requests[0].body), {"clientid": "hall", "celsius": 31})
+    sensor.publish({"celsius": "32"}, topic="sensor/temperature")
+    fan.until_heard("room/12", b'{"celsius":"32","fan":"on"}')
+
+    # The tables' placeholders work for an imported user and for one that the service admits.
+    def placeholder(variable):
+        return re.search(rf"^\| `{re.escape(variable)}` \| `(\S+)`", page, re.MULTILINE)[1]
+
+    pattern = f"up/{placeholder('${username}')}/{placeholder('${client_attrs.room}')}"
+    assert "without a name" not in node.run("registry", "rule", "add", "plant-7", "--publish", pattern)
+    topics = ["up/th2-1/12", "up/fan-7/12"]
+    same([[it.try_publish(topic) for topic in topics] for it in (sensor, fan)], [[True, False], [False, True]])
+
+    sensor.leave()
+    until(lambda: len(events.heard()) == 2, events.heard)
+    fields = {"clientid": "hall", "username": "th2-1", "ipaddress": HOST}
+    expected = [("connected", fields | {"reason": None}), ("disconnected", fields | {"reason": "disconnected"})]
+    same([(topic.split("/")[3], json.loads(payload)) for topic, payload in events.heard()], expected)
+
+    old, new = re.search(r"`([^`]+)` becomes `([^`]+)`", page).groups()
+    stage.file("odd.csv", f"user_id,password\n{old},secret\n")
+    node.run("import", "csv", "odd.csv", "--map=id=user_id", "--registry-name=plant-7", "--out=odd")
+    assert f"`{old}` is `{new}`" in (stage.folder / "odd/report.md").read_text()

@@ -248,3 +248,11 @@ def republish_target(stage):
     same(site.node.json("output", "get", "out")["republish"], expected)
     browser.open("outputs")
     browser.says("Republish")
+
+    # A publisher chooses the topic and the missing key of an unroutable record.
+    site.apply(lost={"topics": ["lost/#"], "republish": {"topic": "'alerts/' + device.labels[text]"}})
+    site.client().publish(MARKUP.encode(), topic="lost/alert")
+    browser.open(f"outputs/{REGISTRY}/lost")
+    browser.says("Recent unroutable records")
+    browser.says(f"Missing key: {MARKUP}")
+    browser.says("pump-1 · lost/alert")

@@ -1,6 +1,7 @@
 """The keys `merge`, `payload` and `source_properties` of the target `child`, and its ignored names."""
 
 import json
+import shlex
 
 from nodes import cluster, until_serving, until_whole
 from plant import OUTPUTS, REGISTRY
@@ -64,6 +65,10 @@ def partial_reports(stage):
     site.node.run("registry", "enable", "plant")
     site.until_status(waiting=0, sent=7, dead=2, ignored=1)
     same(list(json.loads(site.states()["fan-id/state"])), ["a", "c"])
+    [error] = [it["error"] for it in site.dead_letters() if it["error"].startswith("child fan")]
+    assert "merged state must have at most 4096 bytes" in error, error
+    site.node.run(*shlex.split(error.split("`")[1])[1:], "--yes")
+    assert "fan-id/state" not in site.states()
     until(lambda: site.node.json("device", "why", "fan")["reason"] == "VIA_GATEWAY", "the report is recorded")
 
 
@@ -89,6 +94,20 @@ def ignored_names(stage):
             code, answer = node.rest("GET", path, token=token)
             same((code, "stranger" in json.dumps(answer)), (200, has_names))
     assert "stranger" not in node.metrics() + node.log.read_text()
+
+
+def renamed_child(stage):
+    """A rename stopped a child's reports without a word."""
+    site = Site(stage)
+    node = site.node
+    site.apply(out=child())
+    site.client().publish({}, topic="up/lamp")
+    until(lambda: node.json("device", "why", "lamp")["reason"] == "VIA_GATEWAY", "the report is recorded")
+    for name, new_name, warns in [("lamp", "lamp", False), ("fan", "blower", False), ("lamp", "light", True)]:
+        same("reports will stop" in node.run("device", "update", name, "--new-name", new_name), warns)
+    # The file restores both names.
+    warnings = [it for it in node.run("apply", "-f", site.fleet(out=child())).splitlines() if "will stop" in it]
+    assert len(warnings) == 1 and '"light"' in warnings[0], warnings
 
 
 def two_gateways_while_leaders_die(stage):

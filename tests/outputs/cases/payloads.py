@@ -218,6 +218,34 @@ def expensive_search(stage):
     assert found["error"] == "device d1: the budget of 64 MiB of values is exceeded", found
 
 
+def settings_that_can_never_work(stage):
+    """These files were accepted without a warning, and then lost or misrouted messages."""
+    plant = Plant(stage)
+    node = plant.node
+
+    def warnings(**outputs):
+        return [it for it in node.run("apply", "-f", plant.fleet(**outputs)).splitlines() if "warning" in it]
+
+    plant.registry |= {"private_monitoring": True, "rules": [{"publish": ["a"]}, {"publish": ["up/{name}/#"]}]}
+    by_name = {"topics": ["up/#"], "republish": {"topic": "'seen/' + device.name"}}
+    same(warnings(out=by_name), [])
+    [warning] = warnings(out=by_name | {"when": "payload.celsius > 30"})
+    assert "when: `payload` has no fields" in warning and "`json`" in warning, warning
+    assert "has no fields" in node.run("output", "get", "out")
+    [warning] = warnings(out=by_name | {"republish": {"topic": "'${clientid}/' + text"}})
+    assert "is literal text" in warning and "a publisher can choose" in warning, warning
+
+    # The first run finds the devices in the file, and the second in the registry.
+    plant.registry["devices"] += [{"id": f"unnamed-{it}"} for it in range(3)]
+    for _ in range(2):
+        of_rule, of_output = warnings(out=by_name)
+        assert "rule 2 has {name}" in of_rule and "unnamed-" in of_rule, of_rule
+        assert "reads `device.name`" in of_output and "unnamed-0" in of_output, of_output
+    assert "rule 2 has {name}" in node.run("registry", "rule", "list", "plant")
+    plant.registry["rules"][1]["devices"] = {"label.hall": "north"}
+    same(warnings(out=by_name | {"republish": {"topic": "'seen/' + device.id"}}), [])
+
+
 def draft_is_checked_like_a_saved_output(stage):
     plant = Plant(stage)
     receiver = Receiver(stage)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import ssl
 import time
 import urllib.request
@@ -110,6 +111,57 @@ def configs(stage):
     site.until_status(sent=3)
     site.connect("d2", **session).until_got(b'{"n":9}')
     same(hub.payloads(), [b"8", b""])
+
+
+def unroutable_records(stage):
+    """A missing label discarded alerts and configs, and counted like a false `when`."""
+    site = Site(stage)
+    alerts = republish("up/+", "item > 50 ? null : 'alerts/' + device.labels[levels[1]]")
+    site.apply(out=alerts | {"each": "json", "when": "item > 30"}, down=republish("$devices/+/config", TO_GATEWAY))
+    node, pump = site.node, site.client()
+    pump.publish([35], [4], [99], topic="up/hall")
+    pump.publish([35, 36], [4], topic="up/site")
+    site.client("d2").publish([35], topic="up/" + "€" * 200)
+    node.run("twin", "set", "pump-3", '{"a":1}')
+
+    def shown(name):
+        records = node.json("output", "get", name)["status"]["unroutable_records"]
+        return sorted((it["device_id"], it["missing_key"], it["topic"]) for it in records)
+
+    site.until_status(state="ok", waiting=0, sent=1, skipped=5, unroutable=3, complaints=[])
+    same(shown("out"), [("d1", "site", "up/site"), ("d2", "€" * 42, "up/" + "€" * 84)])
+    site.until_status("down", skipped=1, unroutable=1)
+    same(shown("down"), [("d3", "hub", "$devices/d3/config")])
+    assert "reads a missing key" in site.preview("d1", "up/site", "[35]")["skipped"]
+
+    for role, path, has_records in [("reader", "/out", True), ("viewer", "/out", False), ("reader", "", False)]:
+        code, answer = node.rest("GET", OUTPUTS + path, token=node.token("--role", role))
+        same((code, "up/site" in json.dumps(answer)), (200, has_records))
+    metrics = node.metrics()
+    same(sorted(re.findall(r"^rookery_output_unroutable_records_total\S+ (\d+)$", metrics, re.MULTILINE)), ["1", "3"])
+    assert "€" not in metrics + node.log.read_text()
+
+
+def deleted_devices(stage):
+    """A deleted device had an empty name, so it stayed online on its own topic, and its backlog went to `sites/`."""
+    site = Site(stage)
+    site.apply(
+        out=republish("$devices/+/events", "'sites/' + device.name"),
+        presence=republish("$lifecycle/+/+", "'presence/' + device.name", payload="[json.online, device.name]"),
+    )
+    reader = site.connect(REGISTRY).subscribe("presence/#", "sites/#")
+    with site.paused():
+        site.client("d2").publish({"device_name": "forged"})
+        reader.until_heard("presence/pump-2", b'[true,"pump-2"]')
+        site.node.run("output", "pause", "presence")
+        site.node.run("device", "delete", "pump-2", "--yes")
+        site.node.run("output", "resume", "presence")
+    # Other expressions still get the empty name.
+    reader.until_heard("presence/pump-2", b'[false,""]')
+    site.until_status("presence", waiting=0, unroutable=0)
+    [record] = site.until_status(waiting=0, sent=0, unroutable=1)["unroutableRecords"]
+    same((record["deviceId"], record["missingKey"]), ("d2", "name"))
+    same({topic for topic, _ in reader.heard()}, {"presence/pump-2"})
 
 
 INVALID = [

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Fixture, device};
 use crate::domain::catalog::{
-    Change, Command, CreateDevice, Event, Limit, Outcome, Rejection, Resource, StoredQuery,
+    Change, Command, ConfigResend, CreateDevice, Event, Limit, Outcome, Rejection, Resource, StoredQuery,
 };
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
 use crate::domain::principal::SpaceId;
@@ -197,4 +197,24 @@ fn unsendable_characters_stored_by_older_releases_are_not_sent() {
     assert_eq!(sent(stored("rooms/attic\r", b"")), None);
     let with_line_break = stored("rooms/attic", b"\x26\0\x01k\0\x01\n\x03\0\x01t");
     assert_eq!(sent(with_line_break).as_deref(), Some(&b"\x03\0\x01t"[..]));
+}
+
+#[test]
+fn resending_publishes_only_stored_configs_and_changes_none() {
+    let mut fixture = Fixture::new();
+    let topics =
+        ["$devices/d1/config", "$devices/d1/state", "$devices/d1/config/none", "$devices/gone/config"];
+    for (topic, payload) in [(topics[0], "old"), (topics[0], "new"), (topics[1], "state")] {
+        fixture.set_permanent(topic, payload).expect("allowed");
+    }
+    let before = fixture.catalog.stored_message(&space(), topics[0]).cloned().expect("stored");
+    let resend =
+        ConfigResend { registry: RegistryId::new("r"), topics: topics.map(Arc::from).into(), at: before.at };
+    fixture.events.clear();
+    assert_eq!(fixture.apply(Command::ResendConfigs(resend)), Ok(Outcome::Resent(1)));
+    let [Event::PermanentSet { topic, payload, .. }] = &fixture.events[..] else {
+        panic!("{:?}", fixture.events)
+    };
+    assert_eq!((topic.as_str(), &payload[..]), (topics[0], &b"new"[..]));
+    assert_eq!(fixture.catalog.stored_message(&space(), topics[0]), Some(&before));
 }
