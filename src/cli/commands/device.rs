@@ -1,11 +1,13 @@
 //! `rookery device`.
 
 use rookery_engine::store::Feature;
+use rookery_proto::rookery::fleet::v1::ListDeviceSummariesResponse;
 use serde_json::{Map, json};
 
 use super::CommandContext;
 use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
+use super::presence::STATUS;
 use super::search::is_application;
 use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
@@ -15,7 +17,7 @@ use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
 use crate::output::{note, print_object};
 use crate::pairs;
-use crate::resource::{DEVICE, Pages, REGISTRY};
+use crate::resource::{DEVICE, Pages, REGISTRY, typed};
 
 const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";
@@ -134,8 +136,10 @@ impl CommandContext {
 
     /// The name of a device that reports through a gateway. The caller's next request reports any error.
     async fn child_name(&mut self, reference: &Reference) -> Option<String> {
-        let device = DEVICE.find(&mut self.client, reference).await.ok()?;
-        self.summary_of(&device).await.filter(|summary| summary.via_gateway).map(|summary| summary.name)
+        let id = DEVICE.id_of(&mut self.client, reference).await.ok()?;
+        let answer = self.client.call(STATUS, "ListDevices", json!({ "ids": [id] })).await.ok()?;
+        let summaries = typed::<ListDeviceSummariesResponse>(&answer).ok()?.devices;
+        summaries.into_iter().find(|it| it.id == id && it.via_gateway).map(|it| it.name)
     }
 
     async fn list_devices(
