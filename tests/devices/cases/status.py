@@ -123,7 +123,8 @@ def system_topics(stage):
     shared = "$share/backend/$SYS/brokers/+/clients/#"
     client = RawClient.connected(fleet.node, "d2")
     same(client.try_subscribe(shared), [False])
-    details = {it["entityId"]: it["detail"] for it in until_affected(fleet, "subscription_rejected", "d1", "d2", REGISTRY)}
+    cases = until_affected(fleet, "subscription_rejected", "d1", "d2", REGISTRY)
+    details = {it["entityId"]: it["detail"] for it in cases}
     assert "no $SYS" in details["d2"] and "$lifecycle/+/connected" in details["d2"], details
     until(lambda: "$lifecycle/+/connected" in fleet.node.attempt("device", "why", "d2").stdout, "why explains $share")
 

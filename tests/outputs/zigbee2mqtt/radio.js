@@ -1,6 +1,6 @@
 // Runs the npm package zigbee2mqtt with a simulated radio and two plugs, `plug` and `fan`, which report every 2 s.
-// A plug is dead while the file DIRECTORY/NAME.dead exists, and NAME.pressed switches it off by hand. NAME.commands lists
-// the commands that switch the plug or set its power-on behaviour. Ends after five minutes.
+// A plug is dead while the file DIRECTORY/NAME.dead exists, and NAME.pressed switches it off by hand. NAME.commands
+// lists the commands that switch the plug or set its power-on behaviour. Ends after five minutes.
 //
 //   MQTT_PASSWORD=… node radio.js DIRECTORY 127.0.0.1:PORT USERNAME
 const fs = require("fs");
