@@ -1945,8 +1945,8 @@ impl ::prost::Name for NodeStatus {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProblem {
     /// `unreachable`, `evicted`, `fenced`, `lagging`, `peer_unreachable`, `disk_slow`, `disk_stalled`, `disk_full`,
-    /// `storage_failed`, `storage_damaged`, `replica_diverged`, `clock_offset`, `password_overload`, `foreign_cluster` or
-    /// `other`. Later releases may add kinds.
+    /// `storage_failed`, `storage_damaged`, `replica_diverged`, `clock_offset`, `password_overload`, `foreign_cluster`,
+    /// `file_stalled` or `other`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A human-readable description of the cause.

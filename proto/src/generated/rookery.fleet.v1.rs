@@ -2958,8 +2958,8 @@ pub struct RefusedClient {
     /// The device name that this CA's settings derive from the certificate, if any.
     #[prost(string, tag = "120")]
     pub device_name: ::prost::alloc::string::String,
-    /// Set if the client is a web page that would be anonymous if `security.anonymous_origins` had this origin. At most the
-    /// first 100 bytes, with backslash escapes for quotes and for bytes that are not printable ASCII.
+    /// Set if the client is a web page that would be anonymous if `security.anonymous_origins` had this origin. At most
+    /// the first 100 bytes, with backslash escapes for quotes and for bytes that are not printable ASCII.
     #[prost(string, tag = "270")]
     pub origin: ::prost::alloc::string::String,
     /// Set if the client would be anonymous on these addresses of the node, but connected to another.

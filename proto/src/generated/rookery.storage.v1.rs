@@ -3684,7 +3684,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3780,6 +3780,9 @@ pub mod command {
         /// From format 10 on.
         #[prost(message, tag = "260")]
         ChangeRevocations(super::RevocationChange),
+        /// From format 10 on.
+        #[prost(message, tag = "270")]
+        ResendConfigs(super::ResendConfigs),
     }
 }
 impl ::prost::Name for Command {
@@ -3825,6 +3828,26 @@ impl ::prost::Name for ReplaceStored {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.ReplaceStored".into()
+    }
+}
+/// Publishes the messages that are stored on some `config` topics again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResendConfigs {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, tag = "3")]
+    pub at: u64,
+}
+impl ::prost::Name for ResendConfigs {
+    const NAME: &'static str = "ResendConfigs";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.ResendConfigs".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.ResendConfigs".into()
     }
 }
 /// Records when a token was last used.

@@ -74,8 +74,9 @@ async fn last_anonymous_login(
 ) -> Result<Option<WireTimestamp>, String> {
     let (log, entity, mark) =
         (environment.event_log.records.clone(), access.username.clone(), log_mark(username));
-    let reading = tokio::task::spawn_blocking(move || log.last_ending_with(&entity, &mark)).await;
-    let record = reading.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let directory = log.directory().to_owned();
+    let record = file_access::run(&directory, move || log.last_ending_with(&entity, &mark)).await;
+    let record = record.map_err(|error| error.to_string())?;
     let login = record.filter(|record| record.code == ConnectionEvent::Connected.code());
     Ok(login.map(|record| timestamp(Timestamp::from_nanoseconds(record.at_ns))))
 }

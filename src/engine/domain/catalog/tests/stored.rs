@@ -207,7 +207,7 @@ fn resending_publishes_only_stored_configs_and_changes_none() {
     for (topic, payload) in [(topics[0], "old"), (topics[0], "new"), (topics[1], "state")] {
         fixture.set_permanent(topic, payload).expect("allowed");
     }
-    let before = fixture.catalog.stored_message(&space(), topics[0]).cloned().expect("stored");
+    let before = fixture.catalog.stored_message(&space(), topics[0]).expect("stored");
     let resend =
         ConfigResend { registry: RegistryId::new("r"), topics: topics.map(Arc::from).into(), at: before.at };
     fixture.events.clear();
@@ -216,5 +216,5 @@ fn resending_publishes_only_stored_configs_and_changes_none() {
         panic!("{:?}", fixture.events)
     };
     assert_eq!((topic.as_str(), &payload[..]), (topics[0], &b"new"[..]));
-    assert_eq!(fixture.catalog.stored_message(&space(), topics[0]), Some(&before));
+    assert_eq!(fixture.catalog.stored_message(&space(), topics[0]), Some(before));
 }
