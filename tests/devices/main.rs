@@ -287,6 +287,8 @@ cases!(registered_certificates {
 
 cases!(revocation {
     on_every_node_and_in_every_registry,
+    clients_that_connect_meanwhile,
+    a_certificate_that_is_known_only_by_its_digest,
     old_lists_and_holds,
     two_cas_with_one_subject,
     only_a_global_admin_undoes_a_revocation,

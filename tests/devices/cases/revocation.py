@@ -1,7 +1,11 @@
 """Certificate revocation lists (CRLs)."""
 
+import hashlib
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+
 from certificates import authority, day
-from clients import NOT_AUTHORIZED, UNAVAILABLE
+from clients import ACCEPTED, NOT_AUTHORIZED, UNAVAILABLE
 from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
 from nodes import Node, cluster
 from peers import answered, connect_once
@@ -76,6 +80,34 @@ def on_every_node_and_in_every_registry(stage):
     renewed = ca.issue("stolen", begins=-1)
     fleet.connect(renewed, nodes[1])
     same(fleet.fingerprints(fleet.id_of("stolen")), [renewed.fingerprint])
+
+
+def clients_that_connect_meanwhile(stage):
+    """Wherever a CONNECT is when the list arrives, its client is rejected or disconnected."""
+    fleet, ca = factory(stage)
+    certificates = [ca.issue(f"meter-{number}") for number in range(40)]
+    body = {"crl": encoded(ca.crl(*certificates).read_bytes())}
+    with ThreadPoolExecutor(8) as threads:
+        attempts = [threads.submit(connect_once, fleet.node, it) for it in certificates]
+        attempts[8].result()
+        fleet.api.call("POST", REVOKE_PATH, body)
+    accepted = [client for it in attempts if (client := it.result()).connack == ACCEPTED]
+    assert accepted
+    for client in accepted:
+        client.until_ended()
+    fleet.until_online()
+
+
+def a_certificate_that_is_known_only_by_its_digest(stage):
+    fleet, ca = factory(stage)
+    imported = ca.issue("imported")
+    digest = hashlib.sha256(ssl.PEM_cert_to_DER_cert(imported.pem)).hexdigest()
+    entry = {"sha256": digest, "fingerprint": imported.fingerprint}
+    fleet.change(devices=[{"name": "imported", "certificates": [entry]}])
+    client = fleet.connect(imported, version=5)
+    assert "stored only as a digest" in fleet.node.run(*REVOKE, ca.crl(imported))
+    same(client.until_ended(), NOT_AUTHORIZED)
+    check_refused(fleet, imported, REVOKED)
 
 
 def old_lists_and_holds(stage):
