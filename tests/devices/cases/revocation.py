@@ -110,6 +110,21 @@ def a_certificate_that_is_known_only_by_its_digest(stage):
     check_refused(fleet, imported, REVOKED)
 
 
+def in_a_protected_context(stage):
+    """Only a list that changes several certificates needs `--yes`, so a job that renews the deadline keeps running."""
+    fleet, ca = factory(stage)
+    node, one, two, three = fleet.node, ca.issue("one"), ca.issue("two"), ca.issue("three")
+    stage.environment["XDG_CONFIG_HOME"] = str(stage.folder / "configuration")
+    access = ["--endpoint", node.variables()["ROOKERY_ENDPOINT"], "--data-dir", node.data]
+    node.run("context", "add", "production", *access, "--token-file", node.token_file, "--protected")
+    protected = "--context", "production"
+    node.run(*REVOKE, ca.crl(one, begins=-3), *protected)
+    several = ca.crl(one, two, three, begins=-2)
+    assert "would revoke 2 certificates" in node.run(*REVOKE, several, *protected, code=1)
+    same(revoke(fleet, several, *protected, "--yes")["new_revocations"], 2)
+    node.run(*REVOKE, ca.crl(one, two, three), *protected)
+
+
 def old_lists_and_holds(stage):
     fleet, ca = factory(stage)
     gone, held, later = ca.issue("gone"), ca.issue("held"), ca.issue("later")
