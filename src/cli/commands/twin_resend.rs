@@ -22,6 +22,14 @@ impl CommandContext {
             let id = REGISTRY.id_of(&mut self.client, &registry).await?;
             let request =
                 json!({ "registry_id": id, "where": selector, "parts": parts, "dry_run": bulk.dry_run });
+            if !bulk.dry_run && self.needs_approval() {
+                let mut dry_run = request.clone();
+                dry_run["dry_run"] = json!(true);
+                let plan = self.resend_pages(dry_run, true).await?;
+                let (configs, devices) = (counted(plan.configs, "config"), counted(plan.devices, "device"));
+                let registry = self.client.describe(&[&REGISTRY], &id).await?;
+                self.approve(&format!("resend {configs} to {devices} of {registry}")).await?;
+            }
             self.resend_pages(request, bulk.dry_run).await?
         } else {
             let id = DEVICE

@@ -38,6 +38,7 @@ def far_reaching_changes(stage):
         "registry update plant --device-queue messages=1": "lower the device queue limits",
         "command send --registry plant --where true -m reset": "2 devices",
         'twin set --registry plant --where true {"speed":0}': "2 devices",
+        "twin resend --registry plant --where true": "resend 1 config to",
         "device delete pump valve": "2 devices",
         "device disable pump valve": "2 devices",
         "node drain": "n1, which serves 1 client",
@@ -61,6 +62,7 @@ def far_reaching_changes(stage):
         "command send --registry plant --where true -m reset --dry-run",
         "broker update bus --session-expiry 2d",
         "cluster rebalance",
+        "twin resend pump",
         "device delete valve",
     ):
         shell.run(*command.split())
