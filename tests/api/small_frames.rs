@@ -55,5 +55,5 @@ fn a_connection_error_is_logged_with_the_clients_address() {
         client
     });
     let line = node.wait_for_log(|line| line.contains("closed an HTTP/2 connection"), "the connection error");
-    assert!(line.contains("PROTOCOL_ERROR") && line.contains("127.0.0.1:"), "{line}");
+    assert!(line.contains("PROTOCOL_ERROR") && line.contains("remote=127."), "{line}");
 }
