@@ -12,10 +12,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rookery_engine::clock;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 /// An operation that takes this long is reported.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Further operations on a path wait without a thread, so that repeated requests cannot use up the blocking pool.
 const THREADS_PER_PATH_MAX: usize = 4;
@@ -26,6 +28,7 @@ static THREADS: Mutex<BTreeMap<PathBuf, Arc<Semaphore>>> = Mutex::new(BTreeMap::
 /// The operations in progress, oldest first.
 static RUNNING: Mutex<Vec<FileOperation>> = Mutex::new(Vec::new());
 
+#[derive(Clone)]
 struct FileOperation {
     thread: ThreadId,
     path: PathBuf,
@@ -53,20 +56,28 @@ pub async fn run<T: Send + 'static>(path: &Path, work: impl FnOnce() -> T + Send
         let _permit = permit;
         track(&tracked_path, work)
     });
-    let ended = match timeout(STALLED_AFTER, &mut running).await {
-        Ok(ended) => ended,
-        Err(_elapsed) => {
-            if let Some(stalled) = stalled() {
-                tracing::warn!("{stalled}");
-            }
-            running.await
-        }
+    let ended = tokio::select! {
+        ended = &mut running => ended,
+        () = log_when_stalled(path) => running.await,
     };
     match ended.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and will drop the caller.
         Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
+/// Completes once an operation on `path` hangs and has been logged.
+async fn log_when_stalled(path: &Path) {
+    loop {
+        sleep(STALL_CHECK_INTERVAL).await;
+        let mut running = RUNNING.lock().clone();
+        let threads: Vec<_> = running.iter().filter(|it| it.path == path).map(|it| it.thread).collect();
+        running.retain(|it| threads.contains(&it.thread));
+        if let Some(stalled) = describe(&running, clock::monotonic()) {
+            return tracing::warn!("{stalled}");
+        }
     }
 }
 
@@ -121,7 +132,7 @@ mod tests {
         for _ in 0..3 * THREADS_PER_PATH_MAX {
             let disk = Arc::clone(&disk);
             let reading = run(path, move || drop(disk.blocking_lock()));
-            assert!(timeout(Duration::from_millis(1), reading).await.is_err());
+            assert!(tokio::time::timeout(Duration::from_millis(1), reading).await.is_err());
         }
         assert_eq!(Arc::strong_count(&disk), 1 + THREADS_PER_PATH_MAX);
         assert_eq!(run(Path::new("/healthy"), || 7).await, 7);
