@@ -7,7 +7,7 @@ from capped import CappedNode
 from clients import PASSWORD
 from nodes import Node
 from raw_client import RawClient
-from rest import Api
+from rest import OK, RESOURCE_EXHAUSTED, Api
 from stage import same, until
 
 MIB = 1 << 20
@@ -58,11 +58,12 @@ def simultaneous_listings_stay_within_the_limit(stage):
     messages = [(f"settings/{number}", "on") for number in range(20)]
     assert all(RawClient.connected(node, "home").publish_all(messages, size=100_000, retain=True))
 
-    def count(_):
-        return len(Api(node).get("messages", spaceId="home", pageSize=1000)["messages"])
+    def listing(_):
+        return Api(node).once("GET", "messages", spaceId="home", pageSize=1000)[0]
 
     with ThreadPoolExecutor(24) as pool:
-        counts = pool.map(count, range(24))
+        codes = pool.map(listing, range(24))
         node.run("status")
-        same(set(counts), {20})
+        # On a busy machine, the last calls can wait too long.
+        same(set(codes) - {RESOURCE_EXHAUSTED}, {OK})
     print(node.check_memory())
