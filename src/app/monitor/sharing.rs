@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
+use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::{SharedResource, UsageLedger};
 use rookery_engine::domain::memory::{CONNECTION_BYTES, MemoryUse};
@@ -69,7 +70,7 @@ impl SharingMonitor {
             store,
             environment,
             configured_memory_bytes,
-            memory: Mutex::new(memory::measure(configured_memory_bytes)),
+            memory: Mutex::new(memory::measure(configured_memory_bytes, clock::monotonic())),
             breakdown: Mutex::default(),
             socket_bytes: Mutex::default(),
             peer_memory: Mutex::default(),
@@ -117,11 +118,11 @@ impl SharingMonitor {
 
     /// Measures the node's memory, and informs the memory guard. This call blocks.
     pub(super) fn measure_memory(&self, needs_purge: impl FnOnce(MemoryUse) -> bool) -> MemoryUse {
-        let mut memory = memory::measure(self.configured_memory_bytes);
+        let mut memory = memory::measure(self.configured_memory_bytes, clock::monotonic());
         if needs_purge(memory) {
             // The allocator holds freed pages for about a second, so a burst can look like a shortage.
             mimalloc::collect(true);
-            memory = memory::measure(self.configured_memory_bytes);
+            memory = memory::measure(self.configured_memory_bytes, clock::monotonic());
         }
         *self.memory.lock() = memory;
         self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
@@ -160,7 +161,7 @@ impl SharingMonitor {
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);
         let mut breakdown = memory_parts::estimate(&catalog, &self.environment, &self.store);
-        let socket_bytes = memory::socket_bytes(self.configured_memory_bytes);
+        let socket_bytes = memory::socket_bytes(self.configured_memory_bytes, clock::monotonic());
         breakdown.add(MemoryPart::Connections, socket_bytes);
         *self.socket_bytes.lock() = socket_bytes;
         *self.breakdown.lock() = breakdown;

@@ -105,13 +105,13 @@ struct Measurement {
 }
 
 /// Measures now. A `configured` limit replaces the detected one.
-pub fn measure(configured: Option<u64>) -> MemoryUse {
-    measure_now(configured).memory
+pub fn measure(configured: Option<u64>, now: Instant) -> MemoryUse {
+    measure_now(configured, now).memory
 }
 
 /// The part of the [measured](measure) memory that the kernel holds for sockets and their buffers.
-pub fn socket_bytes(configured: Option<u64>) -> u64 {
-    measure_now(configured).socket_bytes
+pub fn socket_bytes(configured: Option<u64>, now: Instant) -> u64 {
+    measure_now(configured, now).socket_bytes
 }
 
 /// How much more this process can allocate without swapping or reaching its limit. Unlimited without `/proc`.
@@ -125,15 +125,16 @@ fn available_below(root: &Path) -> u64 {
     limit_bytes.saturating_sub(used_bytes).min(of_machine.map_or(u64::MAX, |kib| kib * 1024))
 }
 
-fn measure_now(configured: Option<u64>) -> Measurement {
+fn measure_now(configured: Option<u64>, now: Instant) -> Measurement {
     static DETECTED: Mutex<Option<(Instant, Arc<MemoryLimit>)>> = Mutex::new(None);
     let (root, sockets) = (Path::new("/"), OPEN_SOCKETS.load(Ordering::Relaxed));
     if let Some(bytes) = configured {
         return MemoryLimit::Configured(bytes).measure(root, sockets);
     }
-    let recent = DETECTED.lock().clone().filter(|(at, _)| at.elapsed() < LIMIT_LIFETIME);
+    let recent =
+        DETECTED.lock().clone().filter(|(at, _)| now.saturating_duration_since(*at) < LIMIT_LIFETIME);
     let (_, limit) = recent.unwrap_or_else(|| {
-        let detected = (Instant::now(), Arc::new(MemoryLimit::detect(root)));
+        let detected = (now, Arc::new(MemoryLimit::detect(root)));
         *DETECTED.lock() = Some(detected.clone());
         detected
     });

@@ -68,8 +68,8 @@ impl<K: Copy + Ord> Trie<K> {
         node.here.insert(own, granted)
     }
 
-    /// Removes a subscriber from `filter`, and prunes empty nodes. Returns whether the subscriber was present. Subtracts
-    /// the memory of the pruned nodes from `bytes`.
+    /// Removes a subscriber from `filter`, and prunes empty nodes. Returns whether the subscriber was present.
+    /// Subtracts the memory of the pruned nodes from `bytes`.
     pub(super) fn remove(&mut self, filter: &str, own: Subscriber<K>, bytes: &mut usize) -> bool {
         self.remove_below(Some(filter), own, bytes)
     }
