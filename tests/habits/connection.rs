@@ -74,7 +74,7 @@ impl Connection {
     pub async fn send(&mut self, packets: &[Vec<u8>]) {
         let convert =
             |it: &Vec<u8>| if self.speaks_5 { packet_5::with_properties(it, &[]) } else { it.clone() };
-        let bytes: Vec<u8> = packets.iter().flat_map(convert).collect();
+        let bytes = packets.iter().map(convert).collect::<Vec<_>>().concat();
         match &mut self.stream {
             Stream::Plain(wire) => wire.send(&bytes).await.expect("the broker reads"),
             Stream::Framed(socket) => socket.send(&websocket::frame(websocket::BINARY, &bytes)).await,

@@ -82,7 +82,7 @@ fn a_paused_publisher_gets_each_pingresp_once_and_its_will_follows_the_burst() {
         let yard = create_broker(&Api::connect(&node)).await;
         let mut viewer = Client::connected_tcp(&node, &login(&yard, "viewer")).await;
         viewer.subscribe_one("status").await;
-        let connect = login(&yard, "job").keep_alive_s(4).will("status", b"failed", 1, true);
+        let connect = login(&yard, "job").keep_alive_s(6).will("status", b"failed", 1, true);
         let mut job = Connection::connected(&node, Transport::Tcp, &connect).await;
         machine.set_fsync_time(SLOW_FSYNC);
         job.send(&[pictures(), vec![packet::PINGREQ.into(), retained("status", b"running", 1)]].concat())
