@@ -34,7 +34,7 @@ fn apply_takes_a_long_stream_with_one_frame_per_object() {
             request
         });
         let mut client = FleetServiceClient::with_interceptor(channel, bearer);
-        let (mut answers, mut count) = (client.apply(one_by_one).await.unwrap().into_inner(), 0);
+        let (mut answers, mut count) = (Box::pin(client.apply(one_by_one)).await.unwrap().into_inner(), 0);
         while answers.message().await.unwrap().is_some() {
             count += 1;
         }

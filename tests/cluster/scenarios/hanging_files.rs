@@ -36,9 +36,9 @@ const SYSTEM_CAS: &str = "system-cas.crt";
 fn options(share: &Path) -> Options {
     certificates::issue_for_server(share);
     let (rsa, ca) = (certificates::rsa(2048), share.join("ca.pem"));
-    fs::copy(&ca, share.join(SYSTEM_CAS)).unwrap();
+    fs::copy(&ca, share.join(SYSTEM_CAS)).expect("the CA is copied");
     for (file, content) in [("rsa.crt", &*rsa.pem), ("rsa.key", &rsa.key_pem), (PASSWORD_FILE, "first")] {
-        fs::write(share.join(file), content).unwrap();
+        fs::write(share.join(file), content).expect("the file is written");
     }
     let files = FILES.into_iter().chain([("ROOKERY_CA_FILE", "ca.pem")]);
     let mut environment: Vec<_> =
