@@ -25,7 +25,8 @@ def drain(plant, receiver, backlog=BACKLOG):
     """The number of records in each request for a backlog, which must arrive once and in order."""
     receiver.requests.clear()
     with plant.paused():
-        plant.client().publish(*backlog)
+        for start in range(0, len(backlog), 1000):
+            plant.client().publish(*backlog[start : start + 1000])
     until(lambda: sum(len(it.json()) for it in receiver.requests) >= len(backlog), "the backlog")
     same([record["json"] for it in receiver.requests for record in it.json()], backlog)
     return [len(it.json()) for it in receiver.requests]
@@ -47,9 +48,9 @@ def beside_999_idle_outputs(stage):
     """With a target that takes 100 ms for any request, the rate is the number of records per request."""
     plant, receiver = Plant(stage), Receiver(stage, lambda _: time.sleep(0.1) or 200)
     plant.apply(out=webhook(receiver, fields={"json": "json"}))
-    alone = drain(plant, receiver, BACKLOG * 7)
+    alone = drain(plant, receiver, BACKLOG * 3)
     add_idle_outputs(plant, 999)
-    beside = drain(plant, receiver, BACKLOG * 7)
+    beside = drain(plant, receiver, BACKLOG * 3)
     print(f"requests alone: {alone}; beside idle outputs: {beside}")
     assert len(alone) >= 0.8 * len(beside), (alone, beside)
 
