@@ -136,7 +136,7 @@ def links(city, browser):
         browser.wait(lambda: not browser.visible(".tally"), "list")
         same((counted, text_of(browser, "main .bar [role=status]")), (counted, f"{devices} devices"))
     visit(browser, "routes?space=city&topic=$devices/hub/events/poll")
-    browser.says("Recipients: 2")
+    browser.says("Recipients: 3")
     browser.press("Shared subscription workers")
     browser.heading("workers")
     RawClient.connected(city.node, "home").publish_all([("odd/temp", "1"), ("odd/temp ", "2")], retain=True)

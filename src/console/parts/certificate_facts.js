@@ -11,6 +11,7 @@ import { pieces, t } from '../i18n.js';
  * @property {string} entityId
  * @property {string} entityName
  * @property {string} entityType
+ * @property {string} spaceId
  * @property {Details} [details]
  * @property {string} [lastUsedTime]
  * @property {boolean} onboarded
