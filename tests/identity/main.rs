@@ -48,6 +48,11 @@ cases!(anonymous {
     pages_of_listed_origins
 });
 cases!(emqx { ignored_fields_are_named, the_manual_page });
+cases!(imported_hashes {
+    export_and_backup,
+    a_repeated_import_disconnects_only_changed_users,
+    before_format_10
+});
 cases!(existing_credentials {
     shared_secret,
     omitted_claims,

@@ -270,7 +270,7 @@ impl Context {
             hash if hash::is_usable(hash) => hash,
             _ => {
                 let rule = format!(
-                    "hash of {:?} must be Argon2id in PHC string format, a Mosquitto hash, or from an export",
+                    "hash of {:?} must be Argon2id in PHC string format, a bcrypt or Mosquitto hash, or from an export",
                     password.id
                 );
                 return Err(FieldViolation::new("passwords", rule));

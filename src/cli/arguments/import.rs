@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::text::TextArguments;
 
@@ -23,13 +23,14 @@ Example:
 These columns are recognized (use --map for other names): id, name, description, created_at, label.KEY, alias.ALIAS,
 certificate_file, certificate_pem, certificate_sha256, password, password_file, password_hash. Passwords are hashed.
 
-Example:
-  rookery import csv devices.csv --map name=Serial --map label.site=Plant --registry-name plant-7")]
+Examples:
+  rookery import csv devices.csv --map name=Serial --map label.site=Plant --registry-name plant-7
+  rookery import csv users.csv --map id=user_id --map name=user_id --hash-algorithm sha256 --salt-position suffix")]
     Csv(CsvArguments),
     /// Import Mosquitto users, passwords and ACLs
     #[command(after_help = "\
-Devices keep their usernames and passwords. Hashes from before Mosquitto 2.0 are too weak to
-import; the report lists the affected users.
+Devices keep their usernames and passwords. Hashes from before Mosquitto 2.0 need
+--keep-sha512-hashes; otherwise the report lists the affected users.
 
 Examples:
   rookery import mosquitto --conf /etc/mosquitto/mosquitto.conf --registry-name plant-7
@@ -97,12 +98,34 @@ pub struct CsvArguments {
     /// Map a field to a column, such as name=Serial or label.site=Plant; one column can fill several fields
     #[arg(long, value_name = "FIELD=COLUMN")]
     pub map: Vec<String>,
+    /// Algorithm of the column `password_hash`, as in EMQX; SHA-2 hashes are wrapped in Argon2id
+    #[arg(long, value_name = "ALGORITHM")]
+    pub hash_algorithm: Option<HashAlgorithm>,
+    /// Position of the column `salt` relative to the password, for sha256 and sha512
+    #[arg(long, value_name = "POSITION", requires = "hash_algorithm")]
+    pub salt_position: Option<SaltSetting>,
     #[command(flatten)]
     pub registry: RegistryArguments,
     #[command(flatten)]
     pub destination: Destination,
     #[command(flatten)]
     pub text: TextArguments,
+}
+
+/// The value of `--hash-algorithm`.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HashAlgorithm {
+    Bcrypt,
+    Sha256,
+    Sha512,
+}
+
+/// The value of `--salt-position`.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaltSetting {
+    Prefix,
+    Suffix,
+    Disable,
 }
 
 /// Arguments of `import mosquitto`.
@@ -120,6 +143,9 @@ pub struct MosquittoArguments {
     /// Configuration file of the dynamic security plugin
     #[arg(long, value_name = "FILE")]
     pub dynsec: Option<PathBuf>,
+    /// Keep the one-round hashes of Mosquitto 1.x (`$6$`), by wrapping them in Argon2id
+    #[arg(long)]
+    pub keep_sha512_hashes: bool,
     /// Name for this Mosquitto instance, if you import several into one registry
     #[arg(long, value_name = "NAME", default_value = "mosquitto")]
     pub source: String,

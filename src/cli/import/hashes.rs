@@ -1,6 +1,9 @@
 //! Converts the password hashes of other products to a form that Rookery stores.
 
-use rookery_engine::verify::stored::{StoredHash, StoredHashError};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rookery_engine::verify::stored::{StoredHash, StoredHashError, is_bcrypt};
+use rookery_engine::verify::wrapped::{DigestAlgorithm, DigestScheme, OneRoundHash, SaltPosition};
 
 use super::report::ImportReport;
 
@@ -14,6 +17,8 @@ const GO_AUTH_SHA512: &str = "PBKDF2$sha512$";
 pub enum UnusableHash {
     #[error(transparent)]
     Stored(#[from] StoredHashError),
+    #[error("must be an Argon2id hash ($argon2id$) or a PBKDF2 hash of Mosquitto ($7$)")]
+    UnknownForm,
     #[error(
         "is a PBKDF2 hash of go-auth, which needs SHA-512, a Base64 salt of at least 8 bytes, and a key of \
          16 to 64 bytes"
@@ -30,19 +35,32 @@ pub fn is_of_go_auth(text: &str) -> bool {
     text.starts_with(GO_AUTH)
 }
 
-/// The hash as a fleet file needs it.
+/// The hash as a fleet file needs it. bcrypt is left out, because only a flag may give files that need format 10.
 ///
 /// # Errors
 /// [`UnusableHash`].
 pub fn convert(text: &str) -> Result<String, UnusableHash> {
+    if is_bcrypt(text) {
+        return Err(UnusableHash::UnknownForm);
+    }
     let hash = text.strip_prefix(GO_AUTH_SHA512).map_or_else(|| text.to_owned(), |rest| format!("$7${rest}"));
     match StoredHash::parse(&hash) {
         Ok(_) => Ok(hash),
         Err(error) if is_of_go_auth(text) && error != StoredHashError::TooExpensive => {
             Err(UnusableHash::GoAuth)
         }
+        Err(StoredHashError::UnknownForm) => Err(UnusableHash::UnknownForm),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Parses Mosquitto's `$6$SALT$DIGEST`, which is SHA-512 of the password followed by the decoded salt. The unrelated
+/// `$6$` of `crypt` gives `None`, because it lacks Base64 padding.
+pub fn one_round_of_mosquitto(text: &str) -> Option<OneRoundHash> {
+    let (salt, digest) = text.strip_prefix("$6$")?.split_once('$')?;
+    let (algorithm, position) = (DigestAlgorithm::Sha512, SaltPosition::Suffix);
+    let scheme = DigestScheme { algorithm, position, salt: STANDARD.decode(salt).ok()? };
+    OneRoundHash::new(scheme, STANDARD.decode(digest).ok()?).ok()
 }
 
 /// Says what was assumed about converted go-auth hashes, because a hash does not show the encoding of its salt.

@@ -23,6 +23,7 @@ pub struct ImportReport {
     missing: Vec<ReportSection>,
     unrestricted: Option<&'static str>,
     steps: Vec<String>,
+    hints: Vec<&'static str>,
 }
 
 #[derive(Debug)]
@@ -100,6 +101,12 @@ impl ImportReport {
         self.steps.push(step.into());
     }
 
+    /// Adds advice that only the terminal shows. A change in the report would make a repeated import fail without
+    /// `--overwrite`.
+    pub fn hint(&mut self, text: &'static str) {
+        self.hints.push(text);
+    }
+
     /// The text for the terminal: the warnings, and then one numbered list of steps. `file` is the report's path, and
     /// `apply` is the command of the first step.
     pub fn summary(&self, file: &str, apply: &str) -> Vec<String> {
@@ -111,6 +118,7 @@ impl ImportReport {
             lines.push(format!("  {}", section.advice));
             lines.extend(section.details());
         }
+        lines.extend(self.hints.iter().map(|text| format!("hint: {text}")));
         lines.extend([String::new(), "Next steps:".to_owned()]);
         lines.push("1. Apply the files to a running node:".to_owned());
         lines.push(format!("    {}", one_line(apply)));

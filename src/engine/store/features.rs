@@ -240,3 +240,8 @@ impl Feature {
     pub const EXPIRY_DISCONNECTS: Self =
         Self::since(FORMAT_10, "registries with disconnect_expired_certificates");
 }
+
+impl Feature {
+    /// Imported bcrypt hashes, and SHA-2 hashes that are wrapped in Argon2id.
+    pub const IMPORTED_HASHES: Self = Self::since(FORMAT_10, "bcrypt and wrapped password hashes");
+}

@@ -20,7 +20,7 @@ use crate::domain::queue::WEEK_S;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::rule::Rule;
 use crate::domain::token::Role;
-use crate::verify::hash;
+use crate::verify::{hash, stored};
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
@@ -83,7 +83,9 @@ impl CatalogHandle {
         let written = self.proposer().format();
         (written + 1..=super::FORMATS.newest()).rev().find_map(|format| {
             let name = match format {
-                FORMAT_10 => of_certificate_checks(command).or_else(|| of_resend(command)),
+                FORMAT_10 => of_certificate_checks(command)
+                    .or_else(|| of_resend(command))
+                    .or_else(|| of_imported_hashes(command)),
                 FORMAT_8 => of_config_rules(command).or_else(|| of_fleet_files(command)),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
@@ -115,6 +117,13 @@ fn of_certificate_checks(command: &Command) -> Option<&'static str> {
 /// A node of an older release cannot decode the command.
 fn of_resend(command: &Command) -> Option<&'static str> {
     matches!(command, Command::ResendConfigs(_)).then_some(Feature::RESENT_CONFIGS.name)
+}
+
+/// A node of an older release would reject the passwords that other nodes accept.
+fn of_imported_hashes(command: &Command) -> Option<&'static str> {
+    let Command::Put(put) = command else { return None };
+    let mut passwords = put.credentials.passwords.iter();
+    passwords.any(|password| stored::needs_format_10(&password.hash)).then_some(Feature::IMPORTED_HASHES.name)
 }
 
 /// A node of an older release would overwrite kept labels, and cannot decode the pruning of a device.

@@ -6,6 +6,7 @@
 //!   and `x509_names` decodes names. [`usage`] checks what a certificate is for, and [`crl`] reads revocation lists.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
+//!   An imported hash of one round of SHA-2 is [`wrapped`] in Argon2id.
 //! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
 //!   service account keys.
 //!
@@ -31,4 +32,5 @@ pub mod signature;
 pub mod stored;
 pub mod throttle;
 pub mod usage;
+pub mod wrapped;
 mod x509_names;

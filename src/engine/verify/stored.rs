@@ -1,4 +1,4 @@
-//! Parses and verifies stored password hashes, both Rookery's own and those imported from Mosquitto.
+//! Parses and verifies stored password hashes, both Rookery's own and those imported from other brokers.
 //!
 //! The `argon2` crate's parser is not used because it rejects salts above 48 bytes, and Mosquitto's have 64.
 
@@ -13,12 +13,21 @@ use ring::{hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
+use super::wrapped::{DigestScheme, WRAPPED_PREFIX};
+
 /// The cost limit for a stored hash. Hashes also come from imports and snapshots, and must not be able to stall a node.
 pub const MEMORY_KIB_MAX: u32 = 64 * 1024;
 /// See [`MEMORY_KIB_MAX`].
 pub const PASSES_MAX: u32 = 16;
 const LANES_MAX: u32 = 4;
 const ITERATIONS_MAX: u32 = 600_000;
+/// Each step doubles the time. EMQX's default is 10.
+const BCRYPT_COST_MAX: u32 = 13;
+/// The algorithm's own minimum.
+const BCRYPT_COST_MIN: u32 = 4;
+
+/// The versions of bcrypt that compute the same function. `$2x$` marks the hashes of a faulty implementation.
+const BCRYPT_PREFIXES: [&str; 3] = ["$2a$", "$2b$", "$2y$"];
 
 /// The start of a [fast hash](super::hash::fast_hash).
 pub(super) const FAST_PREFIX: &str = "$rookery-sha256$";
@@ -39,7 +48,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum StoredHashError {
     /// An unsupported algorithm, or not a hash.
-    #[error("must be an Argon2id hash ($argon2id$) or a PBKDF2 hash of Mosquitto ($7$)")]
+    #[error(
+        "must be an Argon2id hash in PHC string format ($argon2id$…), a bcrypt hash, or come from an import"
+    )]
     UnknownForm,
     /// The format of Mosquitto before 2.0: one round of SHA-512, which is too easy to brute-force.
     #[error("is a hash of one round of SHA-512 ($6$), which is too weak; set a new password")]
@@ -53,6 +64,9 @@ pub enum StoredHashError {
          {LANES_MAX} lanes, PBKDF2 at most {ITERATIONS_MAX} iterations"
     )]
     TooExpensive,
+    /// As `TooExpensive`, for bcrypt.
+    #[error("is too expensive to verify: bcrypt must have a cost of at most {BCRYPT_COST_MAX} (got {cost})")]
+    BcryptCost { cost: u32 },
 }
 
 /// A hash that passwords can be verified against.
@@ -61,6 +75,8 @@ pub struct StoredHash {
     function: Function,
     salt: Vec<u8>,
     output: Vec<u8>,
+    /// For a [wrapped](super::wrapped) hash, what turns the password into the input of the function.
+    inner: Option<DigestScheme>,
 }
 
 #[derive(Clone)]
@@ -70,17 +86,30 @@ enum Function {
     Pbkdf2(NonZeroU32),
     /// HMAC-SHA-256, with the salt as its key.
     Fast,
+    /// bcrypt, with the whole hash as text. Only the first 72 bytes of a password count.
+    Bcrypt(Box<str>),
 }
 
 impl StoredHash {
-    /// Reads `$argon2id$v=19$m=…,t=…,p=…$SALT$OUTPUT`, `$7$ITERATIONS$SALT$OUTPUT` and
-    /// `$rookery-sha256$SALT$OUTPUT`.
+    /// Reads `$argon2id$v=19$m=…,t=…,p=…$SALT$OUTPUT`, `$7$ITERATIONS$SALT$OUTPUT`,
+    /// `$rookery-sha256$SALT$OUTPUT`, bcrypt's `$2b$COST$…`, and [wrapped](super::wrapped) hashes.
     ///
     /// # Errors
     /// [`StoredHashError`].
     pub fn parse(text: &str) -> Result<Self, StoredHashError> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(StoredHashError::UnknownForm);
+        }
+        if is_bcrypt(text) {
+            return Ok(Self { function: bcrypt(text)?, salt: Vec::new(), output: Vec::new(), inner: None });
+        }
+        if let Some(rest) = text.strip_prefix(WRAPPED_PREFIX) {
+            return match DigestScheme::split(rest)? {
+                (scheme, outer) if outer.starts_with("$argon2id$") => {
+                    Ok(Self { inner: Some(scheme), ..Self::parse(outer)? })
+                }
+                _ => Err(StoredHashError::Damaged),
+            };
         }
         let parts: Vec<&str> = text.split('$').collect();
         let (function, salt, output) = match parts[..] {
@@ -97,11 +126,13 @@ impl StoredHash {
         if is_cut || salt.len() < argon2::MIN_SALT_LEN || !OUTPUT_BYTES.contains(&output.len()) {
             return Err(StoredHashError::Damaged);
         }
-        Ok(Self { function, salt, output })
+        Ok(Self { function, salt, output, inner: None })
     }
 
     /// Whether the password has this hash. The comparison takes the same time for every wrong password.
     pub fn matches(&self, password: &[u8]) -> bool {
+        let digest = self.inner.as_ref().map(|scheme| scheme.digest(password));
+        let password = digest.as_ref().map_or(password, AsRef::as_ref);
         match &self.function {
             Function::Argon2id(params) => {
                 let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params.clone());
@@ -116,6 +147,7 @@ impl StoredHash {
             Function::Fast => {
                 hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, &self.salt), password, &self.output).is_ok()
             }
+            Function::Bcrypt(text) => bcrypt::verify(password, text).unwrap_or(false),
         }
     }
 
@@ -131,8 +163,26 @@ impl StoredHash {
     pub(super) fn argon2_blocks(&self) -> u32 {
         match &self.function {
             Function::Argon2id(params) => params.m_cost() * params.t_cost(),
-            Function::Pbkdf2(_) | Function::Fast => 0,
+            Function::Pbkdf2(_) | Function::Fast | Function::Bcrypt(_) => 0,
         }
+    }
+}
+
+/// Whether a text starts like a bcrypt hash.
+pub fn is_bcrypt(text: &str) -> bool {
+    BCRYPT_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+}
+
+/// Whether a node of a release before 0.10 would reject the right password for this hash.
+pub fn needs_format_10(stored: &str) -> bool {
+    is_bcrypt(stored) || stored.starts_with(WRAPPED_PREFIX)
+}
+
+fn bcrypt(text: &str) -> Result<Function, StoredHashError> {
+    match text.parse::<bcrypt::HashParts>().map(|parts| parts.get_cost()) {
+        Ok(BCRYPT_COST_MIN..=BCRYPT_COST_MAX) => Ok(Function::Bcrypt(text.into())),
+        Ok(cost) if cost > BCRYPT_COST_MAX => Err(StoredHashError::BcryptCost { cost }),
+        _ => Err(StoredHashError::Damaged),
     }
 }
 
@@ -183,6 +233,28 @@ mod tests {
     }
 
     #[test]
+    fn bcrypt_hashes_are_verified_up_to_the_cost_limit() {
+        // Computed with libxcrypt.
+        let plain = "$2a$04$wtY3h20mUjjmeaClpqZVvemqQ4yfgzG910JRDgZLWQ/Nn8Yo3f3Ga";
+        let cases = [
+            (plain, "password".to_owned()),
+            ("$2b$04$wtY3h20mUjjmeaClpqZVveg6rKfV/Mb6H36p7pFMarQVycWMICyne", "пароль".to_owned()),
+            ("$2y$04$wtY3h20mUjjmeaClpqZVvelJzJgInJgxdMh4G1/7T4L03ZPjZEkoa", "x".repeat(100)),
+        ];
+        for (text, password) in cases {
+            let stored = StoredHash::parse(text).map_err(|error| error.to_string()).unwrap();
+            assert!(stored.matches(password.as_bytes()), "{text}");
+            assert!(!stored.matches(&[b'x'; 71]) && !stored.matches(b""), "{text}");
+        }
+        let refusal = |from, to| StoredHash::parse(&plain.replace(from, to)).err();
+        assert_eq!(refusal("$04$", "$13$"), None);
+        assert_eq!(refusal("$04$", "$14$"), Some(StoredHashError::BcryptCost { cost: 14 }));
+        for (from, to) in [("$04$", "$03$"), ("3Ga", "3G"), ("3Ga", "жa"), ("wtY", "w*Y")] {
+            assert_eq!(refusal(from, to), Some(StoredHashError::Damaged), "{to}");
+        }
+    }
+
+    #[test]
     fn the_fast_hash_is_hmac_sha_256_with_the_salt_as_key() {
         // Computed with Python's `hmac` module.
         let text = "$rookery-sha256$AAECAwQFBgcICQoLDA0ODw$DNNbWsJdnoFJ+bfICPQA8djuNM17CO3vduDTHY6VuTg";
@@ -197,7 +269,7 @@ mod tests {
     fn other_texts_are_refused_by_their_cause() {
         let refusal = |text: &str| StoredHash::parse(text).err();
         assert_eq!(refusal(MOSQUITTO_1_6), Some(StoredHashError::OneRound));
-        for text in ["", "Passw0rdForDevice", "$2b$12$abcdefghijklmnopqrstuv", &"$".repeat(600)] {
+        for text in ["", "Passw0rdForDevice", "$2x$12$abcdefghijklmnopqrstuv", &"$".repeat(600)] {
             assert_eq!(refusal(text), Some(StoredHashError::UnknownForm), "{text}");
         }
         let damaged = [

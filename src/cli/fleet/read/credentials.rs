@@ -7,7 +7,8 @@ use rookery_engine::domain::credential::{Fingerprint, check_password};
 use rookery_engine::domain::id;
 use rookery_engine::input::{file, pem};
 use rookery_engine::verify::certificate::parse_pinned;
-use rookery_engine::verify::{generate, hash};
+use rookery_engine::verify::generate;
+use rookery_engine::verify::stored::StoredHash;
 use rookery_proto::rookery::fleet::v1 as pb;
 use zeroize::Zeroizing;
 
@@ -189,12 +190,8 @@ pub(super) fn passwords(
                     "file" => PasswordLocation::File(directory.join(text)),
                     "env" => PasswordLocation::Variable(text),
                     _ => {
-                        if !hash::is_usable(&text) {
-                            errors.add(
-                                location,
-                                &path,
-                                "must be an Argon2id hash in PHC string format ($argon2id$…)",
-                            );
+                        if let Err(error) = StoredHash::parse(&text) {
+                            errors.add(location, &path, error);
                             continue;
                         }
                         password.hash = text;

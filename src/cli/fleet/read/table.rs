@@ -10,10 +10,10 @@ use crate::tree::node::{Content, Key, Node};
 /// The password ID for a password from a table.
 const PASSWORD: &str = "password";
 
-/// Excludes the `password` column: fleet files never contain plaintext passwords.
+/// Excludes the `password` column: fleet files never contain plaintext passwords. Nor do they need a `salt`.
 const OPTIONS: TableOptions<'static> = TableOptions {
     mapping: &[],
-    accept: |field| (field != Field::Password).then_some(field),
+    accept: |field| (!matches!(field, Field::Password | Field::Salt)).then_some(field),
     has_many_credentials: false,
 };
 
@@ -113,7 +113,7 @@ fn device(table: &DeviceTable<'_>, row: &DeviceRow<'_>, location: Location, has_
             Field::PasswordGenerate => {
                 (&mut password, "generate", if is_one_of(&YES) { "true" } else { cell })
             }
-            Field::Password => continue,
+            Field::Password | Field::Salt => continue,
         };
         entries.push(entry(key, Content::Word(cell.to_owned())));
     }

@@ -40,6 +40,7 @@ use self::unlisted::CertificateClients;
 use super::errors::{FileLine, ImportErrors};
 use super::files::FILE_BYTES_MAX;
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedPassword, ImportedRegistry};
+use super::hashing::{self, UnprotectedPassword};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
@@ -104,7 +105,8 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
         registry.space.sessions = configuration.sessions.settings(&mut report);
         report_configuration(configuration, &mut report);
     }
-    users.add_to(&mut registry, &mut report);
+    let one_round = users.add_to(&mut registry, arguments.keep_sha512_hashes, &mut report);
+    hashing::add_passwords(&mut registry.devices, &one_round, &arguments.destination, &mut report)?;
     users.report(configuration.is_some(), &mut report);
     match configuration {
         Some(_) => report_unlisted_clients(&plan, &registry, &mut report),
@@ -216,7 +218,13 @@ impl MosquittoUsers {
         if name == ANONYMOUS { Some(&plugin.anonymous) } else { plugin.clients.get(name) }
     }
 
-    fn add_to(&self, registry: &mut ImportedRegistry, report: &mut ImportReport) {
+    /// Adds the users as devices. Returns the one-round hashes to keep, each with its device's index.
+    fn add_to(
+        &self,
+        registry: &mut ImportedRegistry,
+        keeps_one_round: bool,
+        report: &mut ImportReport,
+    ) -> Vec<(usize, UnprotectedPassword)> {
         let listed = self.access_list.iter().flat_map(|list| list.users.keys());
         let users =
             self.hashes.keys().chain(listed).map(String::as_str).chain(self.clients().map(|(name, _)| name));
@@ -224,6 +232,7 @@ impl MosquittoUsers {
             users.filter(|name| !self.client(name).is_some_and(|it| it.is_disabled)).collect();
         let mut names = NameMapper::among(users.iter().copied());
         let (mut rights, mut unusable) = (Vec::with_capacity(users.len()), Vec::new());
+        let (mut one_round, mut has_skipped_one_round) = (Vec::new(), false);
         for name in users {
             let (id, client) = (names.form(name), self.client(name));
             let client_id = client.and_then(|client| client.client_id.as_deref());
@@ -234,12 +243,21 @@ impl MosquittoUsers {
             // The plugin's password takes precedence: Mosquitto does not fall back to the password file on a mismatch.
             let of_plugin = client.and_then(|client| client.hash.as_ref()).map(std::slice::from_ref);
             for hash in of_plugin.or(self.hashes.get(name).map(Vec::as_slice)).unwrap_or_default() {
-                match hashes::convert(hash) {
-                    Ok(hash) => device.passwords.push(ImportedPassword::Hash(hash)),
-                    Err(error) => unusable.push(format!("{}: {error}", code(name))),
+                match (hashes::convert(hash), hashes::one_round_of_mosquitto(hash)) {
+                    (Ok(hash), _) => device.passwords.push(ImportedPassword::Hash(hash)),
+                    (_, Some(hash)) if keeps_one_round => {
+                        one_round.push((registry.devices.len(), UnprotectedPassword::OneRound(hash)));
+                    }
+                    (Err(error), skipped) => {
+                        has_skipped_one_round |= skipped.is_some();
+                        unusable.push(format!("{}: {error}", code(name)));
+                    }
                 }
             }
             registry.devices.push(device);
+        }
+        if has_skipped_one_round {
+            report.hint("to keep the $6$ hashes, import again with --keep-sha512-hashes and --overwrite");
         }
         if self.is_from_go_auth() {
             hashes::report_go_auth(report);
@@ -259,6 +277,7 @@ impl MosquittoUsers {
             names.changed.iter().map(|(name, id)| format!("{} is {}", code(name), code(id))).collect(),
         );
         rights::grant(registry, rights, report);
+        one_round
     }
 
     fn login<'a>(&self, name: &'a str, is_id: bool, client_id: Option<&'a str>) -> MosquittoLogin<'a> {

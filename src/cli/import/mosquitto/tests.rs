@@ -29,6 +29,7 @@ pub(super) fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, Stri
         passwords,
         acl,
         dynsec,
+        keep_sha512_hashes: false,
         source,
         registry,
         destination,

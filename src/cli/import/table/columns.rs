@@ -11,12 +11,15 @@ const NO_ID_COLUMN: &str = "no column is called id or name: choose the MQTT user
     EMQX, --map id=user_id --map name=user_id), or get generated usernames with --map name=COLUMN";
 
 /// The `--map` arguments. One column may fill several fields.
-pub struct Mapping(Vec<(Field, String)>);
+pub struct Mapping {
+    columns: Vec<(Field, String)>,
+    reads_salt: bool,
+}
 
 impl Mapping {
-    /// Reads `FIELD=COLUMN` texts.
-    pub fn parse(texts: &[String]) -> Result<Self, CliError> {
-        let mut mapping = Self(Vec::new());
+    /// Reads `FIELD=COLUMN` texts. The field `salt` exists only if the import `reads_salt`.
+    pub fn parse(texts: &[String], reads_salt: bool) -> Result<Self, CliError> {
+        let mut mapping = Self { columns: Vec::new(), reads_salt };
         for text in texts {
             let error = |rule: String| CliError::Argument { flag: "--map", rule, value: text.clone() };
             let (field, column) =
@@ -25,16 +28,21 @@ impl Mapping {
                 let names = mapping.options().names().join(", ");
                 error(format!("must begin with one of {names}, label.KEY or alias.ALIAS"))
             })?;
-            if mapping.0.iter().any(|(other, _)| *other == field) {
+            if field == Field::Salt && !reads_salt {
+                return Err(error("can name salt only with --hash-algorithm".to_owned()));
+            }
+            if mapping.columns.iter().any(|(other, _)| *other == field) {
                 return Err(error("must name each field once".to_owned()));
             }
-            mapping.0.push((field, column.trim().to_owned()));
+            mapping.columns.push((field, column.trim().to_owned()));
         }
         Ok(mapping)
     }
 
     fn options(&self) -> TableOptions<'_> {
-        TableOptions { mapping: &self.0, accept: imported, has_many_credentials: true }
+        let accept =
+            if self.reads_salt { imported } else { |field| imported(field).filter(|it| *it != Field::Salt) };
+        TableOptions { mapping: &self.columns, accept, has_many_credentials: true }
     }
 }
 
@@ -61,7 +69,7 @@ pub fn read<'a>(
         Err(NoHeader::Empty) => add(0, "is empty"),
         Err(NoHeader::Broken(line, error)) => add(*line, &error.to_string()),
         Err(NoHeader::Unknown(line, names)) => {
-            let asked: Vec<&str> = mapping.0.iter().map(|(_, column)| column.as_str()).collect();
+            let asked: Vec<&str> = mapping.columns.iter().map(|(_, column)| column.as_str()).collect();
             let missing = match asked.is_empty() {
                 true => NO_ID_COLUMN.to_owned(),
                 false => {

@@ -1,25 +1,25 @@
-//! `rookery import csv`: imports one device per table row. [`columns`] selects the columns.
+//! `rookery import csv`: imports one device per table row. [`columns`] selects the columns, and [`hash_column`]
+//! reads the password hashes of EMQX.
 
 mod columns;
+mod hash_column;
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
 use rookery_engine::domain::name::check_description;
 use rookery_engine::input::file;
 use rookery_engine::input::table::{DeviceTable, Field};
 use rookery_engine::verify::certificate::parse_pem;
-use rookery_engine::verify::hash::{HashCost, Hasher, matches};
 use rookery_engine::verify::stored::StoredHashError;
 use zeroize::Zeroizing;
 
 use self::columns::Mapping;
+use self::hash_column::{HashCell, HashCellError, HashColumn};
 use super::errors::{FileLine, ImportErrors};
 use super::fleet::{ImportedCertificate, ImportedDevice, ImportedFleet, ImportedPassword};
-use super::folder;
 use super::hashes::{self, UnusableHash};
+use super::hashing::{self, UnprotectedPassword};
 use super::labels::{self, Changed};
 use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
@@ -28,7 +28,6 @@ use super::{SHARED_USERNAMES, registry_of, settings};
 use crate::arguments::import::CsvArguments;
 use crate::error::CliError;
 use crate::large_file::{self, FileLayout};
-use crate::output::progress::ProgressLine;
 
 /// MQTT's maximum password length. The stricter limit for new passwords does not apply to imported ones.
 const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;
@@ -38,7 +37,7 @@ const PASSWORD_BYTES_MAX: usize = u16::MAX as usize;
 /// # Errors
 /// [`CliError`] listing all errors in the table.
 pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport), CliError> {
-    let mapping = Mapping::parse(&arguments.map)?;
+    let mapping = Mapping::parse(&arguments.map, arguments.hash_algorithm.is_some())?;
     let mut registry = registry_of(&arguments.registry)?;
     let mut report = ImportReport::new("a table");
     let path = file::expand(&arguments.file);
@@ -50,7 +49,11 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         errors.check()?;
         return Err(CliError::NotDone(format!("{location} has no table in it")));
     };
+    let hash_column = HashColumn::of(arguments, &table)
+        .map_err(|error| CliError::NotDone(format!("{location}: {error}")))?;
     let mut reader = RowReader {
+        hash_column,
+        needs_hash_algorithm: false,
         folder: path.parent().unwrap_or(Path::new("")),
         ids: names(&table, &Field::Id),
         names: names(&table, &Field::Name),
@@ -63,7 +66,8 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
         errors: &mut errors,
     };
     for row in &table.rows {
-        let device = reader.device(&location.at(row.line as u64), table.cells(row), registry.devices.len());
+        let cells: Vec<_> = table.cells(row).collect();
+        let device = reader.device(&location.at(row.line as u64), &cells, registry.devices.len());
         registry.devices.push(device);
     }
     check_unique(&registry.devices, &table, &location, reader.errors);
@@ -73,12 +77,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     report.step(SHARED_USERNAMES);
     let passwords = reader.passwords;
     errors.check()?;
-    let earlier =
-        if passwords.is_empty() { HashMap::new() } else { folder::earlier_hashes(&arguments.destination) };
-    let earlier: Vec<_> = registry.devices.iter().map(|device| earlier.get(device.word())).collect();
-    for (device, hash) in hashed(&passwords, &earlier)? {
-        registry.devices[device].passwords.push(ImportedPassword::Hash(hash));
-    }
+    hashing::add_passwords(&mut registry.devices, &passwords, &arguments.destination, &mut report)?;
     report_generated_usernames(&registry.devices, &mut report);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
@@ -114,8 +113,11 @@ struct RowReader<'a> {
     ids: NameMapper,
     names: NameMapper,
     changed: Changed,
-    /// Plaintext passwords, each with its device's index.
-    passwords: Vec<(usize, Zeroizing<String>)>,
+    hash_column: Option<HashColumn>,
+    /// Whether a hash was skipped that `--hash-algorithm` could import.
+    needs_hash_algorithm: bool,
+    /// The passwords that are yet to be hashed, each with its device's index.
+    passwords: Vec<(usize, UnprotectedPassword)>,
     /// This list and the next two collect entries for the report.
     foreign_hashes: Vec<String>,
     spaced_passwords: Vec<String>,
@@ -125,15 +127,10 @@ struct RowReader<'a> {
 }
 
 impl RowReader<'_> {
-    fn device<'c>(
-        &mut self,
-        location: &FileLine,
-        cells: impl Iterator<Item = (&'c Field, &'c str)>,
-        number: usize,
-    ) -> ImportedDevice {
+    fn device(&mut self, location: &FileLine, cells: &[(&Field, &str)], number: usize) -> ImportedDevice {
         let mut device = ImportedDevice::default();
         let (line, mut hash_error) = (location.line, None);
-        for (field, text) in cells {
+        for &(field, text) in cells {
             match field {
                 Field::Id => device.id = self.ids.form(text),
                 Field::Name => device.name = self.names.form(text),
@@ -169,6 +166,15 @@ impl RowReader<'_> {
                     }
                     Err(error) => self.errors.add(location, format!("cannot read {text}: {error}")),
                 },
+                Field::PasswordHash if let Some(column) = self.hash_column => {
+                    let salt = cells.iter().find(|(field, _)| **field == Field::Salt).map_or("", |(_, it)| it);
+                    match column.read(text, salt) {
+                        Ok(HashCell::Slow(hash)) => device.passwords.push(ImportedPassword::Hash(hash)),
+                        Ok(HashCell::OneRound(hash)) => self.passwords.push((number, UnprotectedPassword::OneRound(hash))),
+                        Err(HashCellError::Stored(error @ StoredHashError::BcryptCost { .. })) => hash_error = Some(error.into()),
+                        Err(error) => self.errors.add(location, format!("password_hash {error}")),
+                    }
+                }
                 Field::PasswordHash => match hashes::convert(text) {
                     Ok(hash) => {
                         self.has_go_auth_hash |= hashes::is_of_go_auth(text);
@@ -177,8 +183,13 @@ impl RowReader<'_> {
                     Err(error @ UnusableHash::Stored(StoredHashError::Damaged)) => {
                         self.errors.add(location, format!("password_hash {error}"));
                     }
-                    Err(error) => hash_error = Some(error),
+                    Err(error) => {
+                        self.needs_hash_algorithm |= hash_column::needs_algorithm(text);
+                        hash_error = Some(error);
+                    }
                 },
+                // Read together with the hash.
+                Field::Salt => {}
                 // `columns` filters these fields out.
                 Field::CertificateFingerprint | Field::PasswordEnv | Field::PasswordGenerate => {}
             }
@@ -223,7 +234,7 @@ impl RowReader<'_> {
 
     fn password(&mut self, location: &FileLine, device: usize, password: Zeroizing<String>) {
         match password.len() {
-            1..=PASSWORD_BYTES_MAX => self.passwords.push((device, password)),
+            1..=PASSWORD_BYTES_MAX => self.passwords.push((device, UnprotectedPassword::Clear(password))),
             bytes => {
                 self.errors.add(
                     location,
@@ -258,12 +269,7 @@ impl RowReader<'_> {
             "Review these lines, and import again if you change the table.",
             table.notes.iter().map(|(line, remark)| format!("line {line}: {}", code(remark))).collect(),
         );
-        report.warning(
-            "Password hashes that cannot be kept",
-            "Hashes of other kinds, such as bcrypt or salted SHA-256, are left out. These devices need new passwords: \
-             import with `--generate-passwords`, or from a column `password`.",
-            std::mem::take(&mut self.foreign_hashes),
-        );
+        self.report_hashes(table, report);
         report.missing(
             "Passwords that begin or end with a space",
             "The spaces are part of the password. If the device does not send them, remove them from the table.",
@@ -290,6 +296,33 @@ impl RowReader<'_> {
         }
         labels::report(&self.changed, report);
     }
+
+    fn report_hashes(&mut self, table: &DeviceTable<'_>, report: &mut ImportReport) {
+        let advice = match self.hash_column {
+            None => {
+                "Hashes of other kinds, such as bcrypt or salted SHA-256, are left out. These devices need new \
+                 passwords: import with `--generate-passwords`, or from a column `password`."
+            }
+            Some(_) => {
+                "These devices need new passwords: import with `--generate-passwords`, or from a column `password`."
+            }
+        };
+        report.warning(
+            "Password hashes that cannot be kept",
+            advice,
+            std::mem::take(&mut self.foreign_hashes),
+        );
+        if self.needs_hash_algorithm {
+            report.hint("to keep bcrypt, SHA-256 or SHA-512 hashes, import again with --hash-algorithm and --overwrite");
+        }
+        if self.hash_column.is_some_and(|column| column.ignores_salts(table)) {
+            report.warning(
+                "Salts that were not used",
+                "If the hashes are salted, no password works: import again with `--salt-position prefix` or `suffix`.",
+                vec![code("--salt-position disable")],
+            );
+        }
+    }
 }
 
 fn check_unique(
@@ -312,33 +345,6 @@ fn check_unique(
             }
         }
     }
-}
-
-/// Hashes passwords in parallel; each deliberately takes about 20 ms. Reuses an `earlier` hash of the same password,
-/// because a new salt would make `rookery apply` replace the password and disconnect its clients.
-fn hashed(
-    passwords: &[(usize, Zeroizing<String>)],
-    earlier: &[Option<&Vec<String>>],
-) -> Result<Vec<(usize, String)>, CliError> {
-    let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
-    let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
-    let threads = crate::hashing::thread_count(HashCost::default());
-    let parts = passwords.chunks(passwords.len().div_ceil(threads).max(1));
-    let (progress, done) = (ProgressLine::new(), AtomicUsize::new(0));
-    let hash = |part: &[(usize, Zeroizing<String>)]| -> Option<Vec<(usize, String)>> {
-        let hashes = part.iter().map(|(device, password)| {
-            let same = earlier[*device].into_iter().flatten().find(|hash| matches(password.as_bytes(), hash));
-            let hash = same.cloned().or_else(|| hasher.hash(password.as_bytes()))?;
-            progress.show("passwords hashed", done.fetch_add(1, Ordering::Relaxed) + 1, passwords.len());
-            Some((*device, hash))
-        });
-        hashes.collect()
-    };
-    let hashed: Option<Vec<Vec<_>>> = thread::scope(|scope| {
-        let threads: Vec<_> = parts.map(|part| scope.spawn(move || hash(part))).collect();
-        threads.into_iter().map(|thread| thread.join().ok().flatten()).collect()
-    });
-    Ok(hashed.ok_or_else(failed)?.concat())
 }
 
 #[cfg(test)]

@@ -3,9 +3,18 @@ use std::fs;
 use rookery_engine::verify::stored::StoredHash;
 
 use super::*;
-use crate::arguments::import::{Destination, RegistryArguments};
+use crate::arguments::import::{Destination, HashAlgorithm, RegistryArguments, SaltSetting};
 
 fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<ImportedDevice>, String), String> {
+    import_hashes(bytes, map, None, None)
+}
+
+fn import_hashes(
+    bytes: &[u8],
+    map: &[&str],
+    hash_algorithm: Option<HashAlgorithm>,
+    salt_position: Option<SaltSetting>,
+) -> Result<(Vec<ImportedDevice>, String), String> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("d.csv");
     fs::write(&file, bytes).unwrap();
@@ -14,7 +23,15 @@ fn import_bytes(bytes: &[u8], map: &[&str]) -> Result<(Vec<ImportedDevice>, Stri
     let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
     let map = map.iter().map(|text| (*text).to_owned()).collect();
-    let read = import(&CsvArguments { file, map, registry, destination, text: Default::default() });
+    let read = import(&CsvArguments {
+        file,
+        map,
+        hash_algorithm,
+        salt_position,
+        registry,
+        destination,
+        text: Default::default(),
+    });
     let (mut fleet, report) = read.map_err(|error| error.to_string())?;
     Ok((fleet.registries.remove(0).devices, report.to_markdown()))
 }
@@ -134,4 +151,79 @@ fn a_user_table_of_emqx_keeps_its_usernames_or_gets_a_warning() {
     let (devices, report) = import_bytes(table, &["id=user_id"]).unwrap();
     assert!(devices[0].id == "meter-1" && !report.contains("but no ID"), "{report}");
     assert!(import_bytes(table, &["name=user_id"]).unwrap().1.contains("password but no ID: 1"));
+}
+
+/// These hashes of `password` are test vectors of EMQX (`emqx_passwd_SUITE`). The salt is `salt`.
+const SHA256_SUFFIX: &str = "7a37b85c8918eac19a9089c0fa5a2ab4dce3f90528dcdeec108b23ddf3607b99";
+const SHA256_UNSALTED: &str = "5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8";
+const SHA512_SUFFIX: &str = "fa6a2185b3e0a9a85ef41ffb67ef3c1fb6f74980f8ebf970e4e72e353ed9537d\
+    593083c201dfd6e43e1c8a7aac2bc8dbb119c7dfb7d4b8f131111395bd70e97f";
+const SHA512_UNSALTED: &str = "b109f3bbbc244eb82441917ed06d618b9008dd09b3befd1b5e07394c706a8bb9\
+    80b1d7785e5976ec049b46df5f1326af5a2ea6d103fd07c95385ffab0cacbc86";
+const BCRYPT: &str = "$2b$12$wtY3h20mUjjmeaClpqZVvehyw7F.V78F3rbK2xDkCzRTMi6pmfUB6";
+
+#[test]
+fn the_hashes_of_emqx_verify_their_passwords() {
+    use HashAlgorithm::{Bcrypt, Sha256, Sha512};
+    use SaltSetting::{Disable, Prefix, Suffix};
+    for (algorithm, position, hash, salt, password) in [
+        (Sha256, Some(Suffix), SHA256_SUFFIX, "salt", "password"),
+        (Sha256, Some(Prefix), SHA256_SUFFIX, "password", "salt"),
+        (Sha256, Some(Disable), SHA256_UNSALTED, "salt", "password"),
+        (Sha256, Some(Prefix), SHA256_UNSALTED, "", "password"),
+        (Sha512, Some(Suffix), SHA512_SUFFIX.to_uppercase().as_str(), "salt", "password"),
+        (Sha512, Some(Prefix), SHA512_SUFFIX, "password", "salt"),
+        (Sha512, None, SHA512_UNSALTED, "", "password"),
+        (Bcrypt, None, BCRYPT, BCRYPT, "password"),
+    ] {
+        let table = format!("id,salt,password_hash\na,{salt},{hash}\n");
+        let (devices, report) = import_hashes(table.as_bytes(), &[], Some(algorithm), position).unwrap();
+        let [ImportedPassword::Hash(stored)] = &devices[0].passwords[..] else { panic!("{devices:?}") };
+        assert!(StoredHash::parse(stored).unwrap().matches(password.as_bytes()), "{table}");
+        assert_eq!(stored.contains("$argon2id$"), algorithm != Bcrypt, "{stored}");
+        assert_eq!(report.contains("Salts that were not used"), position == Some(Disable), "{report}");
+        assert!(!report.contains("not imported") && !report.contains(hash), "{report}");
+    }
+}
+
+#[test]
+fn flags_that_do_not_fit_the_hashes_are_errors() {
+    let (sha256, suffix) = (Some(HashAlgorithm::Sha256), Some(SaltSetting::Suffix));
+    let row = |hash: &str| format!("id,password_hash,salt\na,{hash},salt\n");
+    for (table, algorithm, position, expected) in [
+        (row(SHA256_SUFFIX), sha256, None, "--salt-position is required"),
+        (row(SHA256_SUFFIX).replacen("salt", "pepper", 1), sha256, suffix, "--map salt=COLUMN"),
+        // The hashes would become passwords in clear text.
+        (
+            row(SHA256_SUFFIX).replace("password_hash", "password"),
+            sha256,
+            suffix,
+            "--map password_hash=COLUMN",
+        ),
+        (
+            row(SHA512_SUFFIX),
+            sha256,
+            suffix,
+            "d.csv:2: password_hash must have 64 hexadecimal digits for sha256",
+        ),
+        (row(&SHA256_SUFFIX.replace("7a", "+a")), sha256, suffix, "64 hexadecimal digits"),
+        (row(SHA256_SUFFIX), Some(HashAlgorithm::Bcrypt), None, "must be a bcrypt hash"),
+        (row(&BCRYPT[..59]), Some(HashAlgorithm::Bcrypt), None, "is cut off"),
+        ("id,password_hash,salt,Salt\n".to_owned(), sha256, suffix, "appears twice"),
+    ] {
+        let error = import_hashes(table.as_bytes(), &[], algorithm, position).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("b85c89"), "{expected}: {error}");
+    }
+    assert!(import_bytes(b"id,s\n", &["salt=s"]).unwrap_err().contains("only with --hash-algorithm"));
+    let costly = row(&BCRYPT.replace("$12$", "$14$"));
+    let (devices, report) = import_hashes(costly.as_bytes(), &[], Some(HashAlgorithm::Bcrypt), None).unwrap();
+    assert!(devices[0].passwords.is_empty() && report.contains("a cost of at most 13 (got 14)"), "{report}");
+}
+
+#[test]
+fn without_the_flags_hashes_of_emqx_and_their_salts_are_left_out() {
+    let table = format!("id,password_hash,salt\na,{BCRYPT},\nb,{SHA256_SUFFIX},salt\n");
+    let (devices, report) = import_bytes(table.as_bytes(), &[]).unwrap();
+    assert!(devices.iter().all(|device| device.passwords.is_empty()), "{devices:?}");
+    assert!(report.contains("cannot be kept: 2") && report.contains("- `salt`"), "{report}");
 }

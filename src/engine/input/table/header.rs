@@ -33,6 +33,8 @@ pub enum Field {
     PasswordEnv,
     PasswordHash,
     PasswordGenerate,
+    /// The salt of an imported [`Self::PasswordHash`].
+    Salt,
 }
 
 /// The column with a device's type. Many inventories have a column `type` or `Device Type` that means something else,
@@ -40,7 +42,7 @@ pub enum Field {
 const TYPE_COLUMN: &str = "device.type";
 
 /// Column names of all fields except the type, labels and aliases.
-const FIELDS: [(&str, Field); 13] = [
+const FIELDS: [(&str, Field); 14] = [
     ("id", Field::Id),
     ("name", Field::Name),
     ("description", Field::Description),
@@ -54,6 +56,7 @@ const FIELDS: [(&str, Field); 13] = [
     ("password_env", Field::PasswordEnv),
     ("password_hash", Field::PasswordHash),
     ("password_generate", Field::PasswordGenerate),
+    ("salt", Field::Salt),
 ];
 
 impl Field {
@@ -220,7 +223,8 @@ impl TableHeader {
                 continue;
             };
             let first = *taken.entry(field.clone()).or_insert(number);
-            if first == number || (options.has_many_credentials && field.is_credential()) {
+            let may_repeat = options.has_many_credentials && field.is_credential() && field != Field::Salt;
+            if first == number || may_repeat {
                 column.fields.push(field);
             } else {
                 header
