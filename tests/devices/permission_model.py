@@ -1,13 +1,14 @@
 """The reference for topic rules, written from the manual, and random rules to compare with it.
 
-The reference knows no aliases, claims or own topics of devices. An identity's name equals its ID."""
+The reference knows no aliases, labels from claims or own topics of devices. An identity's name equals its ID, and its
+`topics` are the list of its login, by action."""
 
 import itertools
 import re
 from collections import namedtuple
 
-Identity = namedtuple("Identity", "id type labels client_id", defaults=("",))
-EXCEPT = "{except}"
+Identity = namedtuple("Identity", "id type labels client_id topics", defaults=("", None))
+EXCEPT, LISTED = "{except}", "{listed}"
 GRANTABLE = {
     "publish": ["$devices/+/commands/#", "$devices/+/config/#", "$registries/+/commands/#", "$registries/+/config/#"],
     "subscribe": [
@@ -58,7 +59,7 @@ def names_config(text):
 
 
 def rights(rules, who, action, only_config):
-    """Yields the label condition or None, the filter, and the exceptions of everything that the rules grant."""
+    """Yields the label condition or None, the filter, the exceptions, and whether the login must list the topic."""
     for rule in rules:
         if any(value(who, key) != wanted for key, wanted in ({"type": "device"} | rule.get("devices", {})).items()):
             continue
@@ -66,8 +67,9 @@ def rights(rules, who, action, only_config):
         exceptions = [expand(entry.removeprefix(EXCEPT), who) for entry in entries if entry.startswith(EXCEPT)]
         if None not in exceptions:
             patterns = [it for it in entries if not it.startswith(EXCEPT) and (names_config(it) or not only_config)]
-            for pattern in filter(None, (expand(it, who) for it in patterns)):
-                yield *split_condition(pattern), exceptions
+            for entry in patterns:
+                if pattern := expand(entry.removeprefix(LISTED), who):
+                    yield *split_condition(pattern), exceptions, entry.startswith(LISTED)
 
 
 def allowed(rules, fleet, who, action, topic):
@@ -81,9 +83,14 @@ def allowed(rules, fleet, who, action, topic):
             met += target.labels.items()
         elif topic.startswith(("$devices/", "$monitoring/")):
             return False
+    is_listed = any(matches(it, topic) for it in (who.topics or {}).get(action, []) if not it.startswith("$"))
+    granted = rights(rules, who, action, action == "subscribe" and names_config(topic))
     return any(
-        condition in met and matches(pattern, topic) and not any(matches(it, topic) for it in exceptions)
-        for condition, pattern, exceptions in rights(rules, who, action, action == "subscribe" and names_config(topic))
+        condition in met
+        and matches(pattern, topic)
+        and not any(matches(it, topic) for it in exceptions)
+        and (is_listed or not needs_list)
+        for condition, pattern, exceptions, needs_list in granted
     )
 
 
@@ -102,6 +109,19 @@ class Generator:
         levels = [self.pick(["a", "b", "+", *more]) for _ in range(self.chance.randrange(3))]
         return "/".join(levels + ([] if levels and self.chance.random() < 0.5 else ["#"]))
 
+    def topic_list(self):
+        """None for a login with a password."""
+        if self.chance.random() < 0.2:
+            return None
+        entries = [self.custom("d1", "{id}") for _ in range(4)] + ["a/a", "a/b", "b/+", "$devices/#"]
+        return {action: self.chance.sample(entries, self.chance.randrange(5)) for action in GRANTABLE}
+
+    def next_topic_list(self, topics):
+        """The list with which a session resumes: usually a shorter one."""
+        if not topics or self.chance.random() < 0.3:
+            return self.topic_list()
+        return {action: self.chance.sample(it, len(it) // 2) for action, it in topics.items()}
+
     def built_in(self, *more):
         family = self.pick(["$devices"] * 5 + ["$lifecycle", "$registries", "$monitoring", "$monitoring"])
         owner = self.pick(["+", self.registry] if family == "$registries" else ["+", "+", "d1", *more])
@@ -111,7 +131,7 @@ class Generator:
 
     def pattern(self, action, is_application):
         if not is_application or self.chance.random() < 0.3:
-            return self.custom("{id}", "{label.site}", "{client_id}")
+            return self.pick(["", LISTED]) + self.custom("{id}", "{label.site}", "{client_id}")
         if self.chance.random() < 0.1:
             return "$devices/+/{label.kind}/#"
         while True:
@@ -132,6 +152,8 @@ class Generator:
             if is_application and action == "subscribe" and self.chance.random() < 0.7:
                 level = self.pick(["+", "[owner={name}]", "[site={label.site}]"])
                 entries.add(self.pick([f"$devices/{level}/config/#", f"$monitoring/{level}/json"]))
+            if self.chance.random() < 0.4:
+                entries.add(LISTED + self.pick(["#", "#", "a/#", "+/+"]))
             entries |= {self.exception(is_application) for _ in range(self.chance.randrange(3))}
             rule[action] = self.chance.sample(sorted(entries), len(entries))
         return rule

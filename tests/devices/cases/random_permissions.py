@@ -16,6 +16,7 @@ from nodes import Node
 from permission_model import Generator, Identity, allowed, matches
 from raw_client import RawClient
 from rest import YANDEX, Api
+from signed_tokens import signed_token
 from stage import (
     CASE_S,
     HOST,
@@ -28,7 +29,7 @@ from stage import (
     until,
 )
 
-REGISTRY = "homes"
+REGISTRY, SECRET = "homes", "Zq7w" * 8
 # `d1-1/` sorts before `d1/`, although `d1` sorts before `d1-1`.
 TYPES = {"d1": "device", "d1-1": "device", "u1": "user", "u2": "user", "s1": "service"}
 DEVICES = ("d1", "d1-1")
@@ -57,6 +58,7 @@ class Reader:
         self.world, self.login, self.mode, self.filters = world, login, mode, []
         # A suffix would hide the client IDs that patterns can match, so only one session of an identity uses them.
         self.client_id = world.generate.client_id() if mode == world.mode_with_plain_id else f"{mode}-id"
+        self.topics = world.generate.topic_list()
         self.client = self.connect(resumes=False)
         self.client.subscribe("end/#")
 
@@ -64,14 +66,24 @@ class Reader:
         return f"{self.mode} reader {self.who()} of {self.filters}"
 
     def connect(self, resumes):
+        claims = {"iss": "accounts", "aud": TYPES[self.login], "sub": self.login, "acl": self.topics}
+        options = {"password": signed_token(SECRET, claims)} if self.topics else {}
         client = RawClient.recording(
-            self.world.port, self.login, self.client_id, is_kept=self.mode == "kept", resumes=resumes
+            self.world.port, self.login, self.client_id, is_kept=self.mode == "kept", resumes=resumes, **options
         )
         same(client.connack, 0)
         return client
 
     def who(self):
-        return self.world.fleet[self.login]._replace(client_id="" if self.mode == "shared" else self.client_id)
+        client_id = "" if self.mode == "shared" else self.client_id
+        return self.world.fleet[self.login]._replace(client_id=client_id, topics=self.topics)
+
+    def resume(self, queued):
+        """Connects with another topic list."""
+        before = self.due(queued)
+        self.topics = self.world.generate.next_topic_list(self.topics)
+        self.world.withdrawn += len(before - self.due(queued))
+        self.client = self.connect(resumes=True)
 
     def may_read(self, topic):
         return allowed(self.world.rules, self.world.fleet, self.who(), "subscribe", topic)
@@ -129,13 +141,17 @@ class World:
             {"id": REGISTRY, "name": REGISTRY, "passwords": passwords, "devices": devices},
             {"name": "other", "devices": [{"id": "foreign", "name": "foreign", "labels": {"site": "a"}}]},
         ]
-        node.run("apply", "-f", stage.file("fleet.yaml", json.dumps({"registries": registries})))
+        paths = {action: [f"acl.{action}"] for action in ("publish", "subscribe")}
+        binding = {"registry": REGISTRY, "adopt": True, "require": {"iss": "accounts"}, "topics_from": paths}
+        bindings = [binding | {"audience": it, "as": it} for it in ("device", "user", "service")]
+        issuers = [{"name": "accounts", "url": "accounts", "shared_secret": stage.secret(SECRET), "mqtt": bindings}]
+        node.run("apply", "-f", stage.file("fleet.yaml", json.dumps({"registries": registries, "issuers": issuers})))
         self.api, self.port, self.numbers = Api(node), node.ports["mqtt"], stage.numbers
         self.fleet = {it: Identity(it, kind, {}) for it, kind in TYPES.items()}
         self.backend = RawClient.recording(self.port, REGISTRY)
         self.topics = CUSTOM + [f"$devices/{it}/{rest}" for it in DEVICES for rest in FROM_DEVICE]
         self.topics += [f"$registries/{REGISTRY}/events", *CONFIGS, *MONITORING]
-        self.configs, self.presences = 0, 0
+        self.configs, self.presences, self.withdrawn = 0, 0, 0
         self.rules, self.history, self.stored, self.deliveries, self.publishes = [], [], {}, 0, 0
 
     def set_rules(self, rules):
@@ -198,7 +214,7 @@ class World:
 
     def publish_as(self, reader):
         """Tries every topic on the reader's connection, and returns the messages that others can read."""
-        who = self.fleet[reader.login]._replace(client_id=reader.client_id)
+        who = self.fleet[reader.login]._replace(client_id=reader.client_id, topics=reader.topics)
         messages = self.named(CUSTOM) + self.named(TO_DEVICES if who.type != "device" else [], "to")
         accepted = [it for it, is_accepted in zip(messages, reader.client.publish_all(messages)) if is_accepted]
         expected = [it for it in messages if allowed(self.rules, self.fleet, who, "publish", it[0])]
@@ -208,11 +224,11 @@ class World:
         return [it for it in accepted if it[0] in CUSTOM + CONFIGS]
 
     def check_answers(self, reader):
-        """`device rights` must agree with the reference."""
+        """`device rights` must agree with the reference. The API knows no topic list."""
         for action, topics in (("publish", CUSTOM + TO_DEVICES), ("subscribe", self.topics)):
             topic = self.generate.pick(CUSTOM if TYPES[reader.login] == "device" else topics)
             answer = self.api.get(f"devices/{reader.login}/rights", clientId=reader.who().client_id, **{action: topic})
-            expected = allowed(self.rules, self.fleet, reader.who(), action, topic)
+            expected = allowed(self.rules, self.fleet, reader.who()._replace(topics=None), action, topic)
             assert answer["answer"].get("allowed", False) == expected, f"{reader}, {action} {topic}: {answer}"
 
     def check_subscribing(self, readers):
@@ -240,7 +256,7 @@ class World:
         were_readable = [{topic for topic in self.topics if it.may_read(topic)} for it in present]
         self.change()
         for reader in away:
-            reader.client = reader.connect(resumes=True)
+            reader.resume(queued)
         # A loss applies at once, and an unchanged permission is not interrupted. A gain may take a moment.
         early = self.broadcast()
         self.until_indexed(readers)
@@ -296,8 +312,9 @@ def compare(stage, parity, settings):
             raise
     print(f"{len(chosen)} seeds: {world.deliveries} deliveries and {world.publishes} accepted publishes")
     print(f"applications got {world.configs} configs and {world.presences} expected monitoring messages")
+    print(f"resumed sessions lost {world.withdrawn} messages through a change of their topic list")
     # A single replayed seed may permit nothing.
-    counts = (world.deliveries, world.publishes, world.configs, world.presences)
+    counts = (world.deliveries, world.publishes, world.configs, world.presences, world.withdrawn)
     assert len(chosen) < 2 or all(counts), "the seeds have tested only denials"
 
 
