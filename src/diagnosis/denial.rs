@@ -52,6 +52,7 @@ fn in_russian(Obstacle { position, pattern, cause }: &Obstacle<'_>) -> String {
         ObstacleCause::MissingValue(_) => "нет значения для",
         ObstacleCause::NotSelected(_) => "оно действует только для устройств с меткой",
         ObstacleCause::UnknownDevice(_) => "в реестре нет устройства с ID",
+        ObstacleCause::DependsOnList => "ответ зависит от списка топиков, полученного клиентом при входе:",
     };
     let (number, (_, subject)) = (position + 1, cause.code_and_subject());
     format!("Это запрещено правилами: в правиле {number} есть {pattern}, но {reason} {subject}.")

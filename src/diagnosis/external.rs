@@ -76,6 +76,10 @@ pub(super) fn in_english(refusal: Refusal) -> Option<(&'static str, &'static str
             "the device was deleted, and its name is blocked",
             "To allow the device again, run `rookery registry unblock` with its name.",
         ),
+        Refusal::IdentityTopics => (
+            "the topic list in the token or the authentication response is invalid or too long",
+            "Run `rookery issuer test` or `rookery authenticator test` with the client's credentials to see the cause.",
+        ),
         Refusal::IdentityLimit => (
             "the rate limit for new devices, or a quota of devices or labels, was reached",
             "The client should retry automatically. Otherwise raise per_minute or the quota, or remove labels.",
@@ -156,6 +160,10 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
         Refusal::IdentityBlocked => (
             "устройство удалено, и его имя заблокировано",
             "Чтобы снова допустить устройство, выполните `rookery registry unblock` с его именем.",
+        ),
+        Refusal::IdentityTopics => (
+            "список топиков в токене или в ответе сервиса аутентификации неверен или слишком длинный",
+            "Причину покажет `rookery issuer test` или `rookery authenticator test` с учётными данными клиента.",
         ),
         Refusal::IdentityLimit => (
             "достигнут предел частоты создания устройств либо квота устройств или меток",

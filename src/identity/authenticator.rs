@@ -17,6 +17,7 @@ use rookery_engine::domain::external_identity::{
 };
 use rookery_engine::domain::identity::HttpAuthenticator;
 use rookery_engine::domain::labels::LABELS_MAX;
+use rookery_engine::domain::topic_list::{SuppliedTopics, TopicList, TopicListError};
 use rookery_engine::verify::pool::Requester;
 use serde_json::{Map, Value as Json, json};
 use tokio::runtime::Handle;
@@ -32,6 +33,8 @@ use crate::suspects::SuspectQueue;
 
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const CACHE_ENTRIES_MAX: usize = 100_000;
+/// For the topic lists of all cached responses together.
+const CACHE_LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
 const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The device that a client may connect as; `Ok(None)` if the client is denied.
@@ -40,6 +43,7 @@ type Verdict = Result<Option<ClaimedDevice>, ProviderError>;
 /// A response that allows a client.
 pub(crate) struct AllowedClient {
     pub device: ClaimedDevice,
+    pub topics: Result<SuppliedTopics, TopicListError>,
     pub ignored: Vec<IgnoredField>,
 }
 
@@ -52,7 +56,7 @@ pub(crate) struct AuthenticatorClient {
     suspects: SuspectQueue,
     connection: OnceCell<ProviderConnection>,
     cache_key: hmac::Key,
-    cache: Mutex<ExpiringCache<ClaimedDevice>>,
+    cache: Mutex<ExpiringCache<(ClaimedDevice, TopicList)>>,
 }
 
 impl AuthenticatorClient {
@@ -64,10 +68,10 @@ impl AuthenticatorClient {
             suspects: SuspectQueue::new(),
             connection: OnceCell::new(),
             cache_key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
-            cache: Mutex::new(ExpiringCache::new(
-                Duration::from_millis(settings.cache_ms.into()),
-                CACHE_ENTRIES_MAX,
-            )),
+            cache: Mutex::new(
+                ExpiringCache::new(Duration::from_millis(settings.cache_ms.into()), CACHE_ENTRIES_MAX)
+                    .with_bytes_max(CACHE_LIST_BYTES_MAX, |(_, topics): &(_, TopicList)| topics.bytes()),
+            ),
             settings,
         }
     }
@@ -80,26 +84,36 @@ impl AuthenticatorClient {
         }
     }
 
-    pub fn identity(&self, device: ClaimedDevice) -> ExternalIdentity {
+    pub fn identity(&self, device: ClaimedDevice, topics: TopicList) -> ExternalIdentity {
         ExternalIdentity {
             credential: authenticator_credential(&self.settings),
             target: ExternalTarget::Device(self.settings.admission.registry.clone(), device),
+            topics,
             expires_at: None,
         }
     }
 
-    pub async fn ask_cached(self: &Arc<Self>, request: PasswordRequest<'_>) -> Verdict {
+    /// `Ok(None)` if the client is denied. The list is `None` if it is invalid, and such a response is not cached.
+    pub async fn ask_cached(
+        self: &Arc<Self>,
+        request: PasswordRequest<'_>,
+    ) -> Result<Option<(ClaimedDevice, Option<TopicList>)>, ProviderError> {
         let Some(body) = self.request_body(request) else { return Ok(None) };
         let digest = CacheDigest::try_from(hmac::sign(&self.cache_key, body.as_bytes()).as_ref());
         let digest = digest.expect("SHA-256 has 32 bytes");
         let cached = self.cache.lock().get(&digest, clock::monotonic());
-        if cached.is_some() {
-            return Ok(cached);
+        if let Some((device, topics)) = cached {
+            return Ok(Some((device, Some(topics))));
         }
-        let Some(AllowedClient { device, ignored }) = self.ask(request).await? else { return Ok(None) };
+        let Some(AllowedClient { device, topics, ignored }) = self.ask(request).await? else {
+            return Ok(None);
+        };
         self.statistics.log_ignored(ignored);
-        self.cache.lock().insert(digest, device.clone(), clock::monotonic());
-        Ok(Some(device))
+        let topics = topics.ok().map(|supplied| supplied.list);
+        if let Some(topics) = &topics {
+            self.cache.lock().insert(digest, (device.clone(), topics.clone()), clock::monotonic());
+        }
+        Ok(Some((device, topics)))
     }
 
     /// `Ok(None)` if the client is denied.
@@ -117,8 +131,15 @@ impl AuthenticatorClient {
                 true => decide_by_status(answer.status, &username),
                 false => parse_answer(&answer, &username),
             };
-            Ok(verdict?
-                .map(|device| AllowedClient { device, ignored: IgnoredField::in_response(&answer.body) }))
+            Ok(verdict?.map(|device| {
+                let body = Claims(serde_json::from_slice(&answer.body).unwrap_or_default());
+                let sources = &this.settings.topics_from;
+                AllowedClient {
+                    device,
+                    topics: sources.read(&body),
+                    ignored: IgnoredField::in_response(&body, sources),
+                }
+            }))
         });
         let verdict = match request.requester {
             Requester::Good => self.limiter.run(limit, call).await,

@@ -7,6 +7,7 @@ use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::external_identity::{ExternalIdentity, ExternalTarget, binding_credential};
 use rookery_engine::domain::identity::{Issuer, MqttBinding};
+use rookery_engine::domain::topic_list::{SuppliedTopics, TopicListError, TopicSources};
 use rookery_engine::verify::jwt::{InvalidJwt, SignedJwt};
 
 /// Whether a token was issued to the console's client. Keycloak also lists that client in the audience of other tokens
@@ -32,6 +33,19 @@ pub(crate) fn select<'a>(issuer: &'a Issuer, claims: &Claims) -> Result<&'a Mqtt
     Ok(named.find(|binding| claims.first_unmet(&binding.require).is_none()).unwrap_or(first))
 }
 
+/// The `topics_from` of the token's binding.
+pub(crate) fn topics_from<'a>(issuer: &'a Issuer, claims: &Claims) -> Option<&'a TopicSources> {
+    select(issuer, claims).ok()?.identity.topics_from()
+}
+
+/// The token's topic list; `None` if its binding reads none.
+pub(crate) fn supplied_topics(
+    issuer: &Issuer,
+    claims: &Claims,
+) -> Option<Result<SuppliedTopics, TopicListError>> {
+    topics_from(issuer, claims).map(|sources| sources.read(claims))
+}
+
 pub(crate) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIdentity, ExternalRefusal> {
     let binding = select(issuer, token.claims())?;
     let expires_at = token.check_claims(&issuer.endpoint.url, &binding.audience, clock::now())?;
@@ -43,8 +57,11 @@ pub(crate) fn identify(issuer: &Issuer, token: &SignedJwt) -> Result<ExternalIde
     }
     let unnamed =
         || ExternalRefusal::new(Refusal::TokenName, "token has no claim that names a device (name_claim)");
+    let target = ExternalTarget::of_claims(binding, token.claims()).ok_or_else(unnamed)?;
+    let topics = binding.identity.topics_from().map(|sources| sources.read(token.claims())).transpose();
     Ok(ExternalIdentity {
-        target: ExternalTarget::of_claims(binding, token.claims()).ok_or_else(unnamed)?,
+        target,
+        topics: topics.map_err(|_| ExternalRefusal::invalid_topic_list())?.unwrap_or_default().list,
         credential: binding_credential(issuer, binding),
         expires_at: binding.disconnect_on_expiry.then_some(expires_at),
     })

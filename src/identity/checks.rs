@@ -14,6 +14,7 @@ use rookery_engine::domain::external_identity::{ExternalApplicant, ExternalIdent
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::identity::{BoundIdentity, HttpAuthenticator, Issuer, SingleSignOn};
 use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::topic_list::SuppliedTopics;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::jwt::{InvalidJwt, JWT_BYTES_MAX, SignedJwt};
 use rookery_engine::verify::pool::Requester;
@@ -23,6 +24,7 @@ use crate::binding;
 use crate::id_token::{check_id_token, describe_role_claims};
 use crate::ignored::IgnoredField;
 use crate::issuer::{FetchCause, IssuerClient};
+use crate::list_checks::check_topic_list;
 use crate::settings::plan::authenticator_precedence;
 use crate::sources::Identities;
 
@@ -37,7 +39,7 @@ pub struct IdentityCheck {
     pub detail: String,
 }
 
-fn passed(step: &'static str, detail: impl Display) -> IdentityCheck {
+pub(crate) fn passed(step: &'static str, detail: impl Display) -> IdentityCheck {
     IdentityCheck { step, ok: true, detail: detail.to_string() }
 }
 
@@ -113,12 +115,18 @@ impl Identities {
         if text.len() > JWT_BYTES_MAX {
             return Err(failed("token", InvalidJwt::TooLarge));
         }
-        let identity = binding::identify(issuer, &token).map_err(explained)?;
+        let topics = binding::supplied_topics(issuer, token.claims()).transpose();
+        let identity = binding::identify(issuer, &token).map_err(|refusal| match &topics {
+            Err(error) if refusal.why == Refusal::IdentityTopics => failed("topics", error),
+            _ => explained(refusal),
+        })?;
         let until =
             identity.expires_at.map(|at| format!("; the connection would be closed at {}", at.rfc3339()));
         checks.push(passed("claims", format!("the token is valid{}", until.unwrap_or_default())));
-        checks.extend(IgnoredField::in_token(token.claims()).map(ignored));
-        Ok(self.catalog().read(|catalog| check_admission(catalog, identity)))
+        checks.extend(IgnoredField::in_token(issuer, token.claims()).map(ignored));
+        Ok(self
+            .catalog()
+            .read(|catalog| check_admission(catalog, identity, topics.ok().flatten().as_ref(), checks)))
     }
 
     /// Calls the service, bypassing the cache. Without a username, random credentials are sent and must be denied.
@@ -155,7 +163,15 @@ impl Identities {
             Ok(None) => failed("login", "the service denied the username or password"),
             Ok(Some(allowed)) => {
                 checks.extend(allowed.ignored.into_iter().map(ignored));
-                self.catalog().read(|catalog| check_admission(catalog, client.identity(allowed.device)))
+                match allowed.topics {
+                    Ok(supplied) => {
+                        let identity = client.identity(allowed.device, supplied.list.clone());
+                        let supplied = Some(&supplied).filter(|_| !authenticator.topics_from.is_empty());
+                        self.catalog()
+                            .read(|catalog| check_admission(catalog, identity, supplied, &mut checks))
+                    }
+                    Err(error) => failed("topics", error),
+                }
             }
         };
         checks.push(verdict);
@@ -273,7 +289,13 @@ fn explain(issuer: &Issuer, claims: &Claims, refusal: &ExternalRefusal) -> Strin
     format!("{}: {claim} is {actual}; {expected}", refusal.reason)
 }
 
-fn check_admission(catalog: &Catalog, identity: ExternalIdentity) -> IdentityCheck {
+/// `topics` is set if the source has `topics_from`. The steps that explain the list are added to `checks`.
+fn check_admission(
+    catalog: &Catalog,
+    identity: ExternalIdentity,
+    topics: Option<&SuppliedTopics>,
+    checks: &mut Vec<IdentityCheck>,
+) -> IdentityCheck {
     const STEP: &str = "identity";
     let (registry, device) = match identity.target {
         ExternalTarget::Device(registry, device) => (registry, device),
@@ -298,6 +320,9 @@ fn check_admission(catalog: &Catalog, identity: ExternalIdentity) -> IdentityChe
             return failed(STEP, format!("{subject}: {}", ExternalRefusal::from(rejection).reason));
         }
     };
+    if let Some(topics) = topics {
+        checks.extend(check_topic_list(catalog, (&registry, &applicant.device), &plan, topics));
+    }
     let verb = match plan.is_adopted {
         true => "adopt",
         false if plan.device == applicant.fresh_id => "create",

@@ -1,7 +1,12 @@
-//! Fields of responses and tokens with which EMQX changes a client's access. Rookery ignores them, and says so.
+//! Fields of responses and tokens with which EMQX changes a client's access. Rookery ignores them, unless
+//! `topics_from` names them, and says so.
 
 use rookery_engine::domain::claims::Claims;
+use rookery_engine::domain::identity::Issuer;
+use rookery_engine::domain::topic_list::TopicSources;
 use serde_json::Value as Json;
+
+use crate::binding;
 
 /// A field that is present, but has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,14 +18,15 @@ pub(crate) enum IgnoredField {
 
 impl IgnoredField {
     /// The ignored fields in the body of an authentication service's response.
-    pub fn in_response(body: &[u8]) -> Vec<Self> {
-        let body: Json = serde_json::from_slice(body).unwrap_or_default();
+    pub fn in_response(body: &Claims, topics_from: &TopicSources) -> Vec<Self> {
         let fields = [("acl", Self::Acl), ("expire_at", Self::ExpireAt), ("is_superuser", Self::Superuser)];
-        fields.into_iter().filter(|(name, _)| is_set(&body[name])).map(|(_, field)| field).collect()
+        let is_ignored = |name: &str| body.0.get(name).is_some_and(is_set) && !topics_from.reads(name);
+        fields.into_iter().filter(|(name, _)| is_ignored(name)).map(|(_, field)| field).collect()
     }
 
-    pub fn in_token(claims: &Claims) -> Option<Self> {
-        claims.0.get("acl").is_some_and(is_set).then_some(Self::Acl)
+    pub fn in_token(issuer: &Issuer, claims: &Claims) -> Option<Self> {
+        let is_read = || binding::topics_from(issuer, claims).is_some_and(|sources| sources.reads("acl"));
+        (claims.0.get("acl").is_some_and(is_set) && !is_read()).then_some(Self::Acl)
     }
 
     pub fn explanation(self) -> &'static str {

@@ -5,7 +5,7 @@
 //! its answers; `statistics` feeds metrics and warnings; `sources` holds one client per issuer and authenticator;
 //! `id_token` checks the claims of a single sign-on; `checks` implements `issuer test` and `authenticator test`.
 //! `suspects` keeps wrong passwords from crowding out other requests to a service. [`oauth`] parses login responses.
-//! `ignored` finds the fields that were meant for another broker.
+//! `ignored` finds the fields that were meant for another broker, and `list_checks` explains a topic list.
 //!
 //! Invariants: each source has its own limits, so a slow one delays only its own clients. No error contains a token, a
 //! password or the body of a response.
@@ -19,6 +19,7 @@ mod http;
 mod id_token;
 mod ignored;
 mod issuer;
+mod list_checks;
 pub mod oauth;
 pub mod settings;
 mod sources;

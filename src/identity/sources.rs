@@ -146,7 +146,7 @@ impl Identities {
                 ExternalRefusal::new(Refusal::IssuerUnavailable, "the issuer's keys cannot be fetched now")
             }
         })?;
-        client.statistics.log_ignored(IgnoredField::in_token(token.claims()));
+        client.statistics.log_ignored(IgnoredField::in_token(issuer, token.claims()));
         binding::identify(issuer, token).map_err(|refusal| {
             self.catalog().read(|catalog| binding::attribute(catalog, issuer, token.claims(), refusal))
         })
@@ -159,7 +159,16 @@ impl Identities {
     ) -> Result<ExternalIdentity, ExternalRefusal> {
         let client = self.authenticator(service);
         let (why, reason) = match client.ask_cached(request).await {
-            Ok(Some(device)) => return Ok(client.identity(device)),
+            Ok(Some((device, topics))) => {
+                let is_valid = topics.is_some();
+                let identity = client.identity(device, topics.unwrap_or_default());
+                return match is_valid {
+                    true => Ok(identity),
+                    false => Err(self
+                        .catalog()
+                        .read(|catalog| ExternalRefusal::invalid_topic_list().of(catalog, &identity.target))),
+                };
+            }
             Ok(None) => {
                 (Refusal::AuthenticatorDenied, "the authentication service denied the username or password")
             }

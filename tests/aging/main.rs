@@ -5,7 +5,14 @@ use rookery_harness::cases;
 
 cases!(growth { clients_and_resources, expired_sessions, departed_nodes });
 
-cases!(breakdown { shown_everywhere, sleeping_devices, connections, retained_messages, nightly_apply });
+cases!(breakdown {
+    shown_everywhere,
+    sleeping_devices,
+    connections,
+    retained_messages,
+    topic_lists,
+    nightly_apply
+});
 
 cases!(history { gives_way_to_live_data, expires_but_a_registry_can_be_rebuilt });
 

@@ -69,6 +69,17 @@ cases!(session_claims {
     other_credentials,
     before_format_5,
 });
+cases!(topic_lists {
+    an_owner_shares_a_device_with_a_guest,
+    each_connection_has_its_own_list,
+    shared_subscriptions,
+    retained_messages_and_backups,
+    doubtful_lists_are_rejected,
+    commands_explain_lists,
+    an_authenticator_lists_topics,
+    invalid_settings,
+    before_format_10,
+});
 cases!(applications {
     a_source_admits_only_its_own_type,
     only_labels_of_the_operator_meet_a_condition,

@@ -136,7 +136,8 @@ impl ::prost::Name for Rights {
 /// A topic pattern that a rule grants to a device.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Right {
-    /// The pattern, with placeholders replaced by the device's values.
+    /// The pattern, with placeholders replaced by the device's values. If it starts with `{listed}`, a client gets only
+    /// the part that the topic list of its login covers.
     #[prost(string, tag = "1")]
     pub pattern: ::prost::alloc::string::String,
     /// The rule's position, starting at 1.
@@ -194,7 +195,8 @@ pub struct Obstacle {
     /// The pattern as written in the rule.
     #[prost(string, tag = "2")]
     pub pattern: ::prost::alloc::string::String,
-    /// `excepted`, `condition_unmet`, `label_copied`, `missing_value`, `not_selected` or `unknown_device`.
+    /// `excepted`, `condition_unmet`, `label_copied`, `missing_value`, `not_selected`, `unknown_device` or
+    /// `depends_on_list`.
     #[prost(string, tag = "3")]
     pub cause: ::prost::alloc::string::String,
     /// The exception, label, placeholder or device ID that the cause refers to.

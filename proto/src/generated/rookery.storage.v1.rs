@@ -1126,7 +1126,7 @@ impl ::prost::Name for ExternalCredential {
         "type.googleapis.com/rookery.storage.v1.ExternalCredential".into()
     }
 }
-/// The labels that a connection's token or authenticator supplied.
+/// The labels and the topic list that a connection's token or authenticator supplied.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LabelClaims {
     #[prost(message, repeated, tag = "1")]
@@ -1134,6 +1134,11 @@ pub struct LabelClaims {
     /// The keys whose claim was missing or invalid.
     #[prost(string, repeated, tag = "2")]
     pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The listed filters, sorted. From format 10 on.
+    #[prost(string, repeated, tag = "290")]
+    pub listed_publish: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "291")]
+    pub listed_subscribe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for LabelClaims {
     const NAME: &'static str = "LabelClaims";
@@ -2182,6 +2187,24 @@ impl ::prost::Name for DeviceAdmission {
         "type.googleapis.com/rookery.storage.v1.DeviceAdmission".into()
     }
 }
+/// The claims, or the fields of a response, that hold a client's topic list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicSources {
+    #[prost(string, repeated, tag = "1")]
+    pub publish: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub subscribe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for TopicSources {
+    const NAME: &'static str = "TopicSources";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.TopicSources".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.TopicSources".into()
+    }
+}
 /// An issuer of JWTs.
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
@@ -2216,6 +2239,9 @@ pub mod issuer {
         pub name_claim: ::prost::alloc::string::String,
         #[prost(message, repeated, tag = "3")]
         pub labels_from: ::prost::alloc::vec::Vec<super::Pair>,
+        /// Needs format 10.
+        #[prost(message, optional, tag = "290")]
+        pub topics_from: ::core::option::Option<super::TopicSources>,
     }
     impl ::prost::Name for BoundDevice {
         const NAME: &'static str = "BoundDevice";
@@ -2376,6 +2402,9 @@ pub struct HttpAuthenticator {
     /// Needs format 7.
     #[prost(bool, tag = "280")]
     pub is_status_only: bool,
+    /// Needs format 10.
+    #[prost(message, optional, tag = "290")]
+    pub topics_from: ::core::option::Option<TopicSources>,
 }
 impl ::prost::Name for HttpAuthenticator {
     const NAME: &'static str = "HttpAuthenticator";

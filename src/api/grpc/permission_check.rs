@@ -34,7 +34,10 @@ pub fn answer(
         Some(Question::Publish(topic)) => response.answer = Some(check.publish(topic)?),
         Some(Question::Subscribe(filter)) => response.answer = Some(check.subscribe(filter)?),
         None => {
-            let list = |action| check.list(action).iter().map(|it| check.right(it)).collect();
+            let list = |action| {
+                let ceilings = rights.iter().flat_map(|rights| rights.ceilings(action));
+                ceilings.map(|it| pb::Right { pattern: it.text(), ..check.right(it.widest()) }).collect()
+            };
             (response.publish, response.subscribe) = (list(Action::Publish), list(Action::Subscribe));
             response.missing_values = rights.iter().flat_map(missing_placeholders).collect();
         }

@@ -33,7 +33,7 @@ pub fn add_publishes(notices: &mut WarningSet<'_>, catalog: &Catalog, dropped: &
         named.insert(device);
         // A device without any rule is listed first, because that is rarely intended.
         let has_rule = granted_rights(registry, device, catalog)
-            .is_some_and(|rights| rights.list(Action::Publish).next().is_some());
+            .is_some_and(|rights| rights.ceilings(Action::Publish).next().is_some());
         let detail = format!("no rule allows {topic:?}, last seen {} ago", duration(age_s(*at)));
         notices.add(
             &WarningKind::PUBLISHES_DROPPED,

@@ -1,6 +1,7 @@
 //! `rookery registry rule` and `rookery device rights`.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::pattern::is_listed;
 use rookery_engine::domain::plain_text;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -165,7 +166,11 @@ fn print_rights(rights: &Value) -> Result<(), CliError> {
         let text = format!("note: some patterns grant nothing, because there is no value for {missing}");
         note(&plain_text::one_line(&text));
     }
-    write(&table::shown(RIGHT_COLUMNS, &right_rows(rights)))
+    let rows = right_rows(rights);
+    if rows.iter().any(|row| is_listed(row.text("pattern"))) {
+        note("note: what {listed} grants depends on the topic list of each client's login");
+    }
+    write(&table::shown(RIGHT_COLUMNS, &rows))
 }
 
 /// The pattern of a permission, followed by its exceptions.

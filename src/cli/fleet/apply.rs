@@ -45,7 +45,9 @@ impl CommandContext {
         }
         if fleet.lists_issuers || fleet.lists_authenticators {
             self.client.require_identity_support().await?;
-            if let Some(feature) = fleet.objects.iter().find_map(Object::identity_feature) {
+            if let Some(feature) =
+                fleet.objects.iter().filter_map(Object::identity_feature).max_by_key(|it| it.format)
+            {
                 self.client.require_feature(feature).await?;
             }
         }

@@ -70,6 +70,10 @@ class IdentityInputs extends Inputs {
     return this.map('require', 'require', [t('identity.claim'), t('identity.value')]);
   }
 
+  topicsFrom() {
+    return ['publish', 'subscribe'].map((action) => this.lines(`topicsFrom.${action}`, texts(`topics_${action}`)));
+  }
+
   admission() {
     const policies = ['listed', 'any'].map((policy) => [policy, t(`identity.admit_${policy}`)]);
     return [this.choose('admit', t('identity.admit'), policies), this.flag('adopt', t('identity.adopt'), false)];
@@ -171,6 +175,7 @@ function bindingForm(stored, all) {
     ...inputs.admission(),
     inputs.text('perMinute', { label: t('identity.per_minute'), example: '6000' }),
     inputs.map('labelsFrom', 'labels', [t('identity.label'), t('identity.claim')]),
+    ...inputs.topicsFrom(),
   ];
   const audience = inputs.text('audience', texts('audience'));
   const expiry = inputs.flag('disconnectOnExpiry', t('identity.disconnect'), true);
@@ -236,6 +241,7 @@ export function authenticatorForm(stored, all) {
     inputs.text('usernamePrefix', texts('prefix')),
     inputs.flag('statusOnly', t('identity.status_only'), false),
     ...inputs.admission(),
+    ...inputs.topicsFrom(),
     inputs.text('timeout', { label: t('identity.timeout'), example: '3s' }),
     inputs.text('cache', { ...texts('cache'), example: '5m' }),
   ]);

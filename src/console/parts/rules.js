@@ -123,7 +123,7 @@ const PLAIN = /^[\w.:@-]+$/;
 function expanded(pattern, device) {
   let isWhole = true;
   const text = pattern.replace(/\{([^}]*)\}/g, (placeholder, key) => {
-    if (key === 'except' || key === 'client_id') return placeholder;
+    if (['except', 'listed', 'client_id'].includes(key)) return placeholder;
     const value = ['id', 'name', 'type'].includes(key) ? device[key] : device.labels[key.replace(/^label\./, '')];
     isWhole &&= PLAIN.test(value ?? '');
     return value;

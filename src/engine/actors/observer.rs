@@ -340,7 +340,8 @@ impl Observer {
             let names = catalog.with_client(session.credential.labels(), session.client_id_value());
             let grants = added.iter().map(|(filter, it)| (filter.as_str(), Grant::new(*it, session.version)));
             let ended = removed.iter().map(|(filter, _)| (filter.clone(), RuleSelection::default()));
-            let begun = select_each(&session.principal, grants, &names, self.topics);
+            let begun =
+                select_each(&session.principal, grants, session.subscriptions.len(), &names, self.topics);
             space.select_filters(session.id, ended.chain(begun).collect())
         };
         if session.principal.device().is_some() && !(session.subscriptions.is_long() && select_changed()) {

@@ -277,6 +277,8 @@ coded!(
         IdentityBlocked = "refused-identity-blocked",
         /// The rate limit for new devices, or a quota of devices or labels, was reached.
         IdentityLimit = "refused-identity-limit",
+        /// The topic list in the token or the authentication response is invalid or too long.
+        IdentityTopics = "refused-identity-topics",
         /// A web page whose origin is not trusted presented a certificate only.
         ForeignPage = "refused-foreign-page",
         /// Clients with one identity and client ID take over from each other too often.

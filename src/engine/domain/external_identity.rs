@@ -14,6 +14,7 @@ use super::name::{DESCRIPTION_CHARACTERS_MAX, NAME_CHARACTERS_MAX, check_name};
 use super::plain_text::one_line;
 use super::principal::Principal;
 use super::timestamp::Timestamp;
+use super::topic_list::{TopicList, TopicSources};
 
 /// A derived name is the start of the subject, this separator, and a digest of the subject.
 const DERIVED_SEPARATOR: &str = "--";
@@ -82,7 +83,7 @@ impl ExternalTarget {
     /// `None` if the claim that names the device is missing or empty.
     pub fn of_claims(binding: &MqttBinding, claims: &Claims) -> Option<Self> {
         Some(match &binding.identity {
-            BoundIdentity::Device { admission, name_claim, labels_from } => {
+            BoundIdentity::Device { admission, name_claim, labels_from, .. } => {
                 let labels = labels_from.iter().map(|(key, claim)| (key.as_str(), claims.text(claim)));
                 Self::Device(
                     admission.registry.clone(),
@@ -101,6 +102,8 @@ pub struct ExternalIdentity {
     /// The binding that applies.
     pub credential: ExternalCredential,
     pub target: ExternalTarget,
+    /// Belongs to the session. Unlike the labels of the target, it is never copied to the device.
+    pub topics: TopicList,
     /// When the connection is closed.
     pub expires_at: Option<Timestamp>,
 }
@@ -128,6 +131,8 @@ pub fn binding_credential(issuer: &Issuer, binding: &MqttBinding) -> ExternalCre
     };
     let require = binding.require.iter().flat_map(|(claim, value)| [claim.as_str(), value.as_str()]);
     let settings = target.into_iter().chain([binding.audience.as_str()]).chain(require);
+    let settings =
+        settings.chain(binding.identity.topics_from().into_iter().flat_map(TopicSources::digested));
     credential(IdentitySource::Issuer(issuer.endpoint.url.clone()), settings)
 }
 
@@ -137,6 +142,7 @@ pub fn authenticator_credential(authenticator: &HttpAuthenticator) -> ExternalCr
     // The type `device` is left out, so that the digests of earlier releases stay valid.
     let device_type = authenticator.admission.device_type;
     let settings = settings.into_iter().chain(device_type.is_application().then(|| device_type.as_str()));
+    let settings = settings.chain(authenticator.topics_from.digested());
     credential(IdentitySource::Authenticator(authenticator.name.clone()), settings)
 }
 

@@ -14,6 +14,7 @@ use super::id::{BrokerId, RegistryId};
 use super::principal::SpaceId;
 use super::timestamp::Timestamp;
 use super::token::{FolderGrant, Role};
+use super::topic_list::TopicSources;
 
 /// Maximum number of issuers in a cluster.
 pub const ISSUERS_MAX: u64 = 64;
@@ -159,6 +160,8 @@ pub enum BoundIdentity {
         name_claim: SmolStr,
         /// Label keys, each with the claim that supplies its value.
         labels_from: BTreeMap<SmolStr, SmolStr>,
+        /// The claims with the topic list. From format 10 on.
+        topics_from: TopicSources,
     },
     /// The backend identity of a registry.
     Registry(RegistryId),
@@ -171,6 +174,14 @@ impl BoundIdentity {
     pub fn device_type(&self) -> Option<DeviceType> {
         match self {
             Self::Device { admission, .. } => Some(admission.device_type),
+            Self::Registry(_) | Self::Broker(_) => None,
+        }
+    }
+
+    /// The claims with the client's topic list; `None` unless the binding has `topics_from`.
+    pub fn topics_from(&self) -> Option<&TopicSources> {
+        match self {
+            Self::Device { topics_from, .. } => Some(topics_from).filter(|it| !it.is_empty()),
             Self::Registry(_) | Self::Broker(_) => None,
         }
     }
@@ -281,4 +292,6 @@ pub struct HttpAuthenticator {
     pub cache_ms: u32,
     /// Whether the status code alone decides. From format 7 on.
     pub is_status_only: bool,
+    /// The fields of the response with the topic list. From format 10 on.
+    pub topics_from: TopicSources,
 }

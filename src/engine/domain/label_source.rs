@@ -1,4 +1,4 @@
-//! Which labels the topic rules see for one session.
+//! Which labels, and which topic list, the topic rules see for one session.
 //!
 //! A device also stores the labels from its latest token, so that they can be searched. Those copies must grant nothing
 //! to the device's other connections, so each session carries the labels that it proved itself.
@@ -9,9 +9,18 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::labels::Labels;
+use super::topic_list::{NO_TOPICS, TopicList};
 
 /// The labels from a token or an authenticator's response. A key without a value hides the device's label.
 pub type LabelClaims = BTreeMap<SmolStr, Option<SmolStr>>;
+
+/// What a client has proved at its login.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct SessionClaims {
+    pub labels: LabelClaims,
+    /// From format 10 on.
+    pub topics: TopicList,
+}
 
 /// The origin of a session's labels.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -22,17 +31,44 @@ pub enum LabelSource {
     /// The labels of the device that were not copied from claims.
     Operator,
     /// As [`Self::Operator`], overridden by the session's own claims. Never empty.
-    Claims(Arc<LabelClaims>),
+    Claims(Arc<SessionClaims>),
 }
 
 impl LabelSource {
     /// The source for a client that has proved `claims`.
-    pub fn of_claims(claims: LabelClaims) -> Self {
-        if claims.is_empty() { Self::Operator } else { Self::Claims(Arc::new(claims)) }
+    pub fn new(claims: SessionClaims) -> Self {
+        if claims == SessionClaims::default() { Self::Operator } else { Self::Claims(Arc::new(claims)) }
+    }
+
+    /// The source for a client that has proved labels, and has no topic list.
+    pub fn of_claims(labels: LabelClaims) -> Self {
+        Self::new(SessionClaims { labels, topics: TopicList::default() })
+    }
+
+    /// Replaces the topic list.
+    #[must_use]
+    pub fn with_topics(self, topics: TopicList) -> Self {
+        if topics == *self.topics() {
+            return self;
+        }
+        Self::new(SessionClaims {
+            labels: self.claims().map(|it| it.labels.clone()).unwrap_or_default(),
+            topics,
+        })
+    }
+
+    #[inline]
+    pub fn topics(&self) -> &TopicList {
+        self.claims().map_or(&NO_TOPICS, |claims| &claims.topics)
+    }
+
+    /// The claims that a retained message needs for rechecking its publisher. They have at most one listed filter.
+    pub fn claims_for_publish(&self, topic: &str) -> Option<Arc<SessionClaims>> {
+        self.clone().with_topics(self.topics().reduced_to_publish(topic)).claims().cloned()
     }
 
     /// The session's own claims, if it has any.
-    pub fn claims(&self) -> Option<&Arc<LabelClaims>> {
+    pub fn claims(&self) -> Option<&Arc<SessionClaims>> {
         match self {
             Self::Claims(claims) => Some(claims),
             Self::Device | Self::Operator => None,
@@ -40,11 +76,11 @@ impl LabelSource {
     }
 
     fn entries(&self) -> impl Iterator<Item = (&SmolStr, &Option<SmolStr>)> {
-        self.claims().into_iter().flat_map(|claims| claims.iter())
+        self.claims().into_iter().flat_map(|claims| claims.labels.iter())
     }
 
     fn claim(&self, key: &str) -> Option<&Option<SmolStr>> {
-        self.claims()?.get(key)
+        self.claims()?.labels.get(key)
     }
 
     /// The session's labels, or `None` if they equal `device`. `copied` are the labels that were copied from claims.
@@ -63,19 +99,25 @@ impl LabelSource {
         Some(Labels::from_checked(inherited.chain(claimed)))
     }
 
-    /// Keeps only the claims on which two sessions agree. Rules only allow, so fewer labels never grant more.
+    /// Keeps only the claims on which two sessions agree. Rules only allow, so fewer labels never grant more. A
+    /// topic list is kept only if both sessions have the same.
     #[must_use]
     pub fn intersect(self, other: &Self) -> Self {
-        if self == *other || *other == Self::Device {
+        if self == *other {
             return self;
         }
+        let topics =
+            if self.topics() == other.topics() { self.topics().clone() } else { TopicList::default() };
+        if *other == Self::Device {
+            return self.with_topics(topics);
+        }
         if self == Self::Device {
-            return other.clone();
+            return other.clone().with_topics(topics);
         }
         let agreed = self.entries().chain(other.entries()).map(|(key, value)| {
             (key.clone(), value.as_ref().filter(|_| self.claim(key) == other.claim(key)).cloned())
         });
-        Self::of_claims(agreed.collect())
+        Self::new(SessionClaims { labels: agreed.collect(), topics })
     }
 }
 

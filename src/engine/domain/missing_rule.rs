@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
 use super::names::Names;
-use super::obstacle::covering_exception;
+use super::obstacle::{covering_exception, listed_pattern};
 use super::pattern::{CLIENT_ID_PLACEHOLDER, DeviceAttributes, exception, is_built_in, overlap, widen};
 use super::permission::{Action, granted_rights};
 use super::principal::Principal;
@@ -55,8 +55,9 @@ impl<N: Names> Names for WithRules<'_, N> {
 /// label value, the rule uses placeholders and applies to all devices; otherwise it applies only to this device.
 /// Returns `None` if the publish is already allowed, or if no rule can allow it.
 ///
-/// A suggestion never overrides a restriction. There is none for an excepted topic, and none for a built-in topic,
-/// because a rule with a device's ID would outlast every change of its owner.
+/// A suggestion never overrides a restriction. There is none for a topic that is excepted or left to the client's
+/// topic list. Nor is there one for a built-in topic, because a rule with a device's ID would outlast every change of
+/// its owner.
 pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> Option<Rule> {
     let Principal::Device { device, registry } = principal else { return None };
     if resolve::publish(principal, topic, names).is_ok() {
@@ -70,6 +71,7 @@ pub fn missing_rule(principal: &Principal, topic: &str, names: &impl Names) -> O
     let rights = granted_rights(registry, device, names);
     if is_built_in(topic)
         || rights.is_some_and(|it| covering_exception(&it, Action::Publish, topic).is_some())
+        || rights.is_some_and(|it| listed_pattern(&it, Action::Publish, topic).is_some())
     {
         return None;
     }

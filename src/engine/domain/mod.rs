@@ -19,7 +19,7 @@
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
 //!   ([`authority`], [`device_naming`]), with the [`revocation`] of its certificates;
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
-//!   session has an [`external_credential`] with a [`label_source`];
+//!   session has an [`external_credential`] with a [`label_source`] and a [`topic_list`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
 //!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`], [`der`];
 //! * memory layout: large tables keep their idle records [`packed`];
@@ -99,6 +99,7 @@ pub mod rollout;
 pub mod shedding;
 pub mod silent_after;
 pub mod token;
+pub mod topic_list;
 pub mod twin;
 
 pub mod catalog;

@@ -6,8 +6,8 @@ use std::fmt;
 use smol_str::SmolStr;
 
 use super::pattern::{
-    CLIENT_ID, DeviceAttributes, LABEL, LabelCondition, exception, expand, missing_values, named_device,
-    overlap, split_condition, widen,
+    CLIENT_ID, DeviceAttributes, LABEL, LISTED, LabelCondition, exception, expand, is_listed, missing_values,
+    named_device, overlap, split_condition, widen,
 };
 use super::rights::DeviceRights;
 use super::rule::{Action, Rule};
@@ -37,6 +37,8 @@ pub enum ObstacleCause {
     NotSelected(LabelCondition),
     /// The registry has no device with the ID in the topic.
     UnknownDevice(SmolStr),
+    /// The pattern grants only what a client lists at its login, which the question does not say.
+    DependsOnList,
 }
 
 impl ObstacleCause {
@@ -50,6 +52,7 @@ impl ObstacleCause {
             Self::MissingValue(key) => ("missing_value", format!("{{{key}}}")),
             Self::NotSelected(condition) => ("not_selected", label(condition)),
             Self::UnknownDevice(id) => ("unknown_device", id.to_string()),
+            Self::DependsOnList => ("depends_on_list", LISTED.to_owned()),
         }
     }
 }
@@ -70,6 +73,9 @@ impl fmt::Display for Obstacle<'_> {
             ObstacleCause::MissingValue(_) => write!(f, "this device has no value for {subject}"),
             ObstacleCause::NotSelected(_) => write!(f, "applies only to devices with the label {subject}"),
             ObstacleCause::UnknownDevice(_) => write!(f, "the registry has no device with the ID {subject}"),
+            ObstacleCause::DependsOnList => {
+                write!(f, "the answer depends on the topic list of the client's login")
+            }
         }
     }
 }
@@ -99,6 +105,9 @@ pub fn find<'a>(
         if let Some(excepted) = exceptions.find_map(covering) {
             return Some(ObstacleCause::Excepted(excepted.into_owned()));
         }
+        if is_listed(pattern) {
+            return Some(ObstacleCause::DependsOnList);
+        }
         let condition = condition.and_then(|(key, value)| {
             Some(LabelCondition { key: key.into(), value: expand(value, device)?.into() })
         });
@@ -110,7 +119,17 @@ pub fn find<'a>(
             found.extend(cause_of(rule, pattern).map(|cause| Obstacle { position, pattern, cause }));
         }
     }
-    found.into_iter().min_by_key(|it| matches!(it.cause, ObstacleCause::NotSelected(_)))
+    found.into_iter().min_by_key(|it| match it.cause {
+        // The list may still grant what other patterns withhold.
+        ObstacleCause::DependsOnList => 0,
+        ObstacleCause::NotSelected(_) => 2,
+        _ => 1,
+    })
+}
+
+/// A pattern that grants a topic or filter to those clients of the device that list it.
+pub fn listed_pattern<'a>(rights: &DeviceRights<'a>, action: Action, text: &str) -> Option<Obstacle<'a>> {
+    find(rights, action, text, |_, _| None).filter(|it| it.cause == ObstacleCause::DependsOnList)
 }
 
 /// An exception in the device's rules that covers a topic or filter, even if no pattern of its list does.

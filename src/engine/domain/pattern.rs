@@ -1,4 +1,4 @@
-//! The syntax of the entries in a topic rule: placeholders, exceptions and label conditions.
+//! The syntax of the entries in a topic rule: placeholders, exceptions, topic lists and label conditions.
 //!
 //! All of this syntax is inside the entry's text, on purpose. An older client reads all rules and writes them back. It
 //! would drop a new field, and so remove a restriction, but it keeps these strings.
@@ -12,10 +12,14 @@ use super::address::{DEVICES, LIFECYCLE, MONITORING, REGISTRIES};
 use super::device_type::DeviceType;
 use super::kind::Kind;
 use super::labels::Labels;
+use super::topic_list::{NO_TOPICS, TopicList};
 use crate::mqtt::topic::{intersect, levels};
 
 /// The prefix of an entry that removes its topics from the other entries of the same list.
 pub const EXCEPT: &str = "{except}";
+
+/// The prefix of a pattern that grants only the topics that the session's [`TopicList`] covers too.
+pub const LISTED: &str = "{listed}";
 
 /// The placeholder for the session's client ID.
 pub const CLIENT_ID_PLACEHOLDER: &str = "{client_id}";
@@ -68,12 +72,20 @@ pub struct DeviceAttributes<'a> {
     pub labels: &'a Labels,
     pub device_type: DeviceType,
     pub client_id: ClientIdValue<'a>,
+    pub topics: &'a TopicList,
 }
 
 impl<'a> DeviceAttributes<'a> {
-    /// The attributes of a device of type `device`, without a client ID.
+    /// The attributes of a device of type `device`, without a client ID or a topic list.
     pub fn new(id: &'a str, name: &'a str, labels: &'a Labels) -> Self {
-        Self { id, name, labels, device_type: DeviceType::Device, client_id: ClientIdValue::Missing }
+        Self {
+            id,
+            name,
+            labels,
+            device_type: DeviceType::Device,
+            client_id: ClientIdValue::Missing,
+            topics: &NO_TOPICS,
+        }
     }
 
     /// The value that `id`, `name` or `label.KEY` stands for.
@@ -100,7 +112,7 @@ pub(super) fn is_plain(value: &str) -> bool {
 }
 
 /// Replaces the placeholders in a pattern with a device's values. Returns `None` if the device lacks a value, and for
-/// an entry that starts with [`EXCEPT`].
+/// an entry that starts with [`EXCEPT`] or [`LISTED`].
 pub(super) fn expand<'a>(pattern: &'a str, device: &DeviceAttributes<'_>) -> Option<Cow<'a, str>> {
     let text = replace_placeholders(pattern, |key| device.substitute(key))?;
     Some(if device.client_id == ClientIdValue::Any { with_unknown_levels_open(&text).into() } else { text })
@@ -110,7 +122,7 @@ pub(super) fn expand<'a>(pattern: &'a str, device: &DeviceAttributes<'_>) -> Opt
 /// result is an upper bound for explanations and warnings, and must never grant anything.
 pub(super) fn widen(pattern: &str, device: Option<&DeviceAttributes<'_>>) -> String {
     let value = |key: &str| device.and_then(|device| device.substitute(key)).or(Some(UNKNOWN));
-    with_unknown_levels_open(&replace_placeholders(pattern, value).unwrap_or_default())
+    with_unknown_levels_open(&replace_placeholders(without_listed(pattern), value).unwrap_or_default())
 }
 
 /// The keys of the placeholders in a pattern for which the device has no value.
@@ -118,7 +130,7 @@ pub(super) fn missing_values<'a>(
     pattern: &'a str,
     device: &DeviceAttributes<'_>,
 ) -> impl Iterator<Item = &'a str> {
-    let keys = pattern.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    let keys = without_listed(pattern).split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
     keys.filter(|key| device.substitute(key).is_none())
 }
 
@@ -148,13 +160,25 @@ fn with_unknown_levels_open(text: &str) -> String {
 
 /// The literal prefix of a pattern, before any placeholder or wildcard. Ignores that `dt/#` also matches `dt`.
 pub(super) fn literal_prefix(pattern: &str) -> &str {
-    pattern.split(['{', '+', '#']).next().unwrap_or_default()
+    without_listed(pattern).split(['{', '+', '#']).next().unwrap_or_default()
 }
 
 /// The pattern of an entry that is an exception.
 #[inline]
 pub fn exception(entry: &str) -> Option<&str> {
     entry.strip_prefix(EXCEPT)
+}
+
+/// Whether an entry depends on the session's topic list.
+#[inline]
+pub fn is_listed(entry: &str) -> bool {
+    entry.starts_with(LISTED)
+}
+
+/// An entry without the prefix [`LISTED`], which is the most that the entry can grant.
+#[inline]
+pub(super) fn without_listed(entry: &str) -> &str {
+    entry.strip_prefix(LISTED).unwrap_or(entry)
 }
 
 /// Whether a topic, filter or pattern is about built-in topics.
@@ -247,7 +271,7 @@ mod tests {
         for name in ["", "+", "#", "a/b", "$x", "a b", "{id}", "\0", "ж"] {
             assert_eq!(expanded("{name}/#", name), None, "{name}");
         }
-        for pattern in ["{label.empty}", "{label.other}", "{except}a", "{client_id}", "{type}"] {
+        for pattern in ["{label.empty}", "{label.other}", "{except}a", "{listed}a", "{client_id}", "{type}"] {
             assert_eq!(expanded(pattern, "p_1"), None, "{pattern}");
         }
     }

@@ -10,10 +10,11 @@ use std::ops::Bound;
 use smol_str::SmolStr;
 
 use super::pattern::{
-    DeviceAttributes, LabelCondition, exception, expand, is_built_in, literal_prefix, names_config, overlap,
-    split_condition,
+    DeviceAttributes, LISTED, LabelCondition, exception, expand, is_built_in, is_listed, literal_prefix,
+    names_config, overlap, split_condition, without_listed,
 };
 use super::rule::{Action, Rule};
+use super::topic_list::TopicList;
 use crate::mqtt::topic::{levels, levels_match, matches};
 
 /// The validated rules of one registry, in their original order.
@@ -140,6 +141,39 @@ pub struct Right<'a> {
     excludes_config: bool,
 }
 
+/// A pattern that a rule gives a device, before the session's topic list is applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ceiling<'a> {
+    /// The pattern is granted as it is.
+    Granted(Right<'a>),
+    /// Only the part that the list covers is granted.
+    Listed(Right<'a>),
+}
+
+impl<'a> Ceiling<'a> {
+    /// The most that can be granted.
+    pub fn widest(&self) -> &Right<'a> {
+        let (Self::Granted(right) | Self::Listed(right)) = self;
+        right
+    }
+
+    /// The pattern as a rule would have it, with the device's values.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Granted(right) => right.text(),
+            Self::Listed(right) => format!("{LISTED}{}", right.text()),
+        }
+    }
+
+    fn into_rights(self, topics: &TopicList, action: Action) -> impl Iterator<Item = Right<'a>> + use<'a> {
+        let (granted, parts) = match self {
+            Self::Granted(right) => (Some(right), Vec::new()),
+            Self::Listed(right) => (None, topics.filters(action).filter_map(|it| right.within(it)).collect()),
+        };
+        granted.into_iter().chain(parts)
+    }
+}
+
 impl Rights<'_> {
     /// Whether a custom topic may be used for this action.
     pub fn allow(&self, action: Action, topic: &str) -> bool {
@@ -151,7 +185,15 @@ impl Rights<'_> {
     }
 }
 
-impl Right<'_> {
+impl<'a> Right<'a> {
+    /// The part of the right that a listed filter covers.
+    fn within(&self, filter: &str) -> Option<Right<'a>> {
+        let pattern = overlap(filter, &self.pattern)?;
+        let exceptions = self.exceptions.iter().filter(|excepted| overlap(excepted, &pattern).is_some());
+        let exceptions = exceptions.cloned().collect();
+        Some(Right { pattern: pattern.into(), condition: self.condition.clone(), exceptions, ..*self })
+    }
+
     /// The pattern with its label condition.
     pub fn text(&self) -> String {
         self.condition.as_ref().map_or_else(|| self.pattern.to_string(), |it| it.written_into(&self.pattern))
@@ -176,14 +218,23 @@ impl Right<'_> {
 }
 
 impl<'a> DeviceRights<'a> {
-    /// The device's expanded patterns for an action, in rule order.
+    /// The device's expanded patterns for an action, in rule order. A [`LISTED`] pattern yields one right for each
+    /// listed filter that it overlaps.
     pub fn list(&self, action: Action) -> impl Iterator<Item = Right<'a>> {
+        self.ceilings(action).flat_map(move |ceiling| ceiling.into_rights(self.device.topics, action))
+    }
+
+    /// As [`Self::list`], without applying the session's topic list.
+    pub fn ceilings(&self, action: Action) -> impl Iterator<Item = Ceiling<'a>> {
         let lists = self.rules.applying_to(&self.device).filter_map(move |(position, rule)| {
             let entries = rule.entries(action);
             Some((position, entries, self.exceptions(entries)?))
         });
         lists.flat_map(move |(position, entries, exceptions)| {
-            entries.iter().filter_map(move |entry| self.right(action, entry, &exceptions, position))
+            entries.iter().filter_map(move |entry| {
+                let right = self.right(action, without_listed(entry), &exceptions, position)?;
+                Some(if is_listed(entry) { Ceiling::Listed(right) } else { Ceiling::Granted(right) })
+            })
         })
     }
 
@@ -222,9 +273,10 @@ impl<'a> DeviceRights<'a> {
     /// Like [`Right::covers`] for all of [`Self::list`], but expands only the patterns that may match. Only for custom
     /// topics.
     fn allow(&self, action: Action, topic: &str) -> bool {
-        let covers = |pattern: &SmolStr| {
-            may_cover(pattern, topic)
-                && expand(pattern, &self.device).is_some_and(|pattern| levels_match(&pattern, topic))
+        let covers = |entry: &SmolStr| {
+            may_cover(entry, topic)
+                && expand(without_listed(entry), &self.device).is_some_and(|it| levels_match(&it, topic))
+                && (!is_listed(entry) || self.device.topics.covers(action, topic))
         };
         let spares = |excepted| expand(excepted, &self.device).is_some_and(|it| !levels_match(&it, topic));
         !is_built_in(topic)
@@ -240,7 +292,7 @@ impl<'a> DeviceRights<'a> {
 
 /// Rules out most patterns cheaply, by their text before the first wildcard or placeholder.
 fn may_cover(pattern: &str, topic: &str) -> bool {
-    let literal = pattern.bytes().take_while(|byte| !matches!(byte, b'{' | b'+' | b'#'));
+    let literal = without_listed(pattern).bytes().take_while(|byte| !matches!(byte, b'{' | b'+' | b'#'));
     literal.zip(topic.bytes()).all(|(own, other)| own == other)
 }
 

@@ -244,4 +244,6 @@ impl Feature {
 impl Feature {
     /// Imported bcrypt hashes, and SHA-2 hashes that are wrapped in Argon2id.
     pub const IMPORTED_HASHES: Self = Self::since(FORMAT_10, "bcrypt and wrapped password hashes");
+    /// Topic lists in sessions and retained messages, and the settings and rules that use them.
+    pub const TOPIC_LISTS: Self = Self::since(FORMAT_10, "topics_from and topic rules with {listed}");
 }

@@ -85,7 +85,8 @@ impl CatalogHandle {
             let name = match format {
                 FORMAT_10 => of_certificate_checks(command)
                     .or_else(|| of_resend(command))
-                    .or_else(|| of_imported_hashes(command)),
+                    .or_else(|| of_imported_hashes(command))
+                    .or_else(|| of_topic_lists(command)),
                 FORMAT_8 => of_config_rules(command).or_else(|| of_fleet_files(command)),
                 FORMAT_7 => of_existing_credentials(command)
                     .or_else(|| of_permissions(command))
@@ -184,18 +185,34 @@ fn of_permissions(command: &Command) -> Option<&'static str> {
 
 /// A node of an older release would not deliver or queue configs for applications.
 fn of_config_rules(command: &Command) -> Option<&'static str> {
-    let rules = match command {
+    new_rules(command)?.iter().any(Rule::reads_config).then_some(Feature::CONFIG_RULES.name)
+}
+
+/// A node of an older release would drop a session's list, and grant nothing for `{listed}`.
+fn of_topic_lists(command: &Command) -> Option<&'static str> {
+    let uses_lists = match command {
+        Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) => {
+            issuer.mqtt.iter().any(|binding| binding.identity.topics_from().is_some())
+        }
+        Command::ChangeIdentity(IdentityChange::PutAuthenticator(it)) => !it.topics_from.is_empty(),
+        _ => new_rules(command)?.iter().any(Rule::has_listed_pattern),
+    };
+    uses_lists.then_some(Feature::TOPIC_LISTS.name)
+}
+
+/// The topic rules that a command sets.
+fn new_rules(command: &Command) -> Option<&[Rule]> {
+    match command {
         Command::Mutate(mutation) => match &mutation.change {
-            Change::SetRules(input) => &input.rules[..],
-            _ => return None,
+            Change::SetRules(input) => Some(&input.rules),
+            _ => None,
         },
         Command::Put(put) => match &put.entity {
-            PutEntity::Registry { rules, .. } => rules.as_deref()?,
-            _ => return None,
+            PutEntity::Registry { rules, .. } => rules.as_deref(),
+            _ => None,
         },
-        _ => return None,
-    };
-    rules.iter().any(Rule::reads_config).then_some(Feature::CONFIG_RULES.name)
+        _ => None,
+    }
 }
 
 /// A node of an older release cannot decode the role `reader`.

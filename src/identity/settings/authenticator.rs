@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use rookery_egress::error::InvalidKey;
+use rookery_egress::error::{InvalidKey, require};
 use rookery_egress::settings::connection::{ProxyKeys, TlsKeys, check_headers};
 use rookery_egress::settings::resource::{TIME_UNITS, time};
 use rookery_engine::domain::amount;
@@ -15,7 +15,8 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::checks::{
-    AdmitPolicy, SpaceResolver, admission, admission_to_json, deserialize, map_to_json, text,
+    AdmitPolicy, SpaceResolver, TopicsFromKeys, admission, admission_to_json, deserialize, map_to_json, text,
+    topics_from_to_json,
 };
 use super::endpoint;
 
@@ -50,6 +51,7 @@ struct AuthenticatorKeys {
     timeout: Option<String>,
     cache: Option<String>,
     status_only: bool,
+    topics_from: TopicsFromKeys,
 }
 
 /// Builds the next revision of an authenticator, from settings whose secrets have been extracted.
@@ -64,6 +66,8 @@ pub(super) fn read(
     if !keys.username_prefix.is_empty() {
         text("username_prefix", &keys.username_prefix)?;
     }
+    let rule = "cannot be combined with `status_only`, which ignores the body of the response";
+    require(!(keys.status_only && keys.topics_from.is_given()), "topics_from", rule)?;
     let timeout = time("timeout", keys.timeout.as_deref(), TIMEOUT_DEFAULT_MS, TIMEOUT_RANGE_MS)?;
     let cache = time("cache", keys.cache.as_deref(), CACHE_DEFAULT_MS, CACHE_RANGE_MS)?;
     let before = spaces.catalog.authenticator(name);
@@ -90,6 +94,7 @@ pub(super) fn read(
         timeout_ms: timeout.as_millis() as u32,
         cache_ms: cache.as_millis() as u32,
         is_status_only: keys.status_only,
+        topics_from: keys.topics_from.read()?,
     })
 }
 
@@ -102,6 +107,7 @@ pub(super) fn to_json(authenticator: &HttpAuthenticator) -> Json {
         "status_only": authenticator.is_status_only,
     });
     admission_to_json(&authenticator.admission, &mut keys);
+    topics_from_to_json(&authenticator.topics_from, &mut keys);
     if authenticator.admission.device_type.is_application() {
         keys["as"] = json!(authenticator.admission.device_type.as_str());
     }

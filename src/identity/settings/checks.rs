@@ -9,6 +9,7 @@ use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{BrokerId, RegistryId};
 use rookery_engine::domain::identity::DeviceAdmission;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::topic_list::TopicSources;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
@@ -54,6 +55,39 @@ pub(super) fn text_map(
 
 pub(super) fn map_to_json(map: &BTreeMap<SmolStr, SmolStr>) -> Json {
     map.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect()
+}
+
+/// The value of `topics_from`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct TopicsFromKeys {
+    publish: Vec<String>,
+    subscribe: Vec<String>,
+}
+
+impl TopicsFromKeys {
+    pub fn is_given(&self) -> bool {
+        !self.publish.is_empty() || !self.subscribe.is_empty()
+    }
+
+    pub fn read(&self) -> Result<TopicSources, InvalidKey> {
+        let paths = |key: &str, paths: &[String]| -> Result<Vec<SmolStr>, InvalidKey> {
+            count(key, paths.len(), MAP_ENTRIES_MAX)?;
+            paths.iter().enumerate().map(|(index, path)| text(&format!("{key}[{index}]"), path)).collect()
+        };
+        Ok(TopicSources {
+            publish: paths("topics_from.publish", &self.publish)?,
+            subscribe: paths("topics_from.subscribe", &self.subscribe)?,
+        })
+    }
+}
+
+pub(super) fn topics_from_to_json(sources: &TopicSources, keys: &mut Json) {
+    let paths = |paths: &[SmolStr]| paths.iter().map(SmolStr::as_str).collect::<Json>();
+    if !sources.is_empty() {
+        keys["topics_from"] =
+            json!({ "publish": paths(&sources.publish), "subscribe": paths(&sources.subscribe) });
+    }
 }
 
 /// The value of `admit`.

@@ -21,8 +21,8 @@ use serde_json::{Value as Json, json};
 use smol_str::SmolStr;
 
 use super::checks::{
-    AdmitPolicy, MAP_ENTRIES_MAX, SpaceResolver, admission, admission_to_json, count, deserialize,
-    map_to_json, text, text_map,
+    AdmitPolicy, MAP_ENTRIES_MAX, SpaceResolver, TopicsFromKeys, admission, admission_to_json, count,
+    deserialize, map_to_json, text, text_map, topics_from_to_json,
 };
 use super::endpoint;
 
@@ -88,6 +88,7 @@ struct BindingKeys {
     adopt: bool,
     per_minute: Option<u32>,
     labels_from: BTreeMap<String, String>,
+    topics_from: TopicsFromKeys,
     require: BTreeMap<String, String>,
     disconnect_on_expiry: Option<bool>,
 }
@@ -234,6 +235,7 @@ fn binding(
                 )?,
                 name_claim: text("name_claim", keys.name_claim.as_deref().unwrap_or("sub"))?,
                 labels_from: text_map("labels_from", &keys.labels_from)?,
+                topics_from: keys.topics_from.read()?,
             }
         }
         (Some(registry), None, Some(ConnectsAs::Registry)) => {
@@ -267,6 +269,7 @@ fn check_backend_binding(keys: &BindingKeys) -> Result<(), InvalidKey> {
         ("adopt", keys.adopt),
         ("per_minute", keys.per_minute.is_some()),
         ("labels_from", !keys.labels_from.is_empty()),
+        ("topics_from", keys.topics_from.is_given()),
     ] {
         require(!is_given, key, "applies only to `as: device`, `as: user` and `as: service`")?;
     }
@@ -348,9 +351,10 @@ pub(super) fn to_json(issuer: &Issuer) -> Json {
 
 fn binding_to_json(binding: &MqttBinding) -> Json {
     let mut keys = match &binding.identity {
-        BoundIdentity::Device { admission, name_claim, labels_from } => {
+        BoundIdentity::Device { admission, name_claim, labels_from, topics_from } => {
             let mut keys = json!({ "as": admission.device_type.as_str(), "name_claim": name_claim.as_str() });
             keys["labels_from"] = map_to_json(labels_from);
+            topics_from_to_json(topics_from, &mut keys);
             admission_to_json(admission, &mut keys);
             keys
         }

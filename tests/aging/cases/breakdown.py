@@ -19,6 +19,7 @@ from nodes import Node
 from proxies import let_time_pass
 from raw_client import RawClient
 from rest import Api
+from signed_tokens import signed_token
 from stage import HOST, PATIENCE_S, same, until
 from swarm import cheap_password
 
@@ -119,6 +120,24 @@ def retained_messages(stage):
     messages = [(f"site/{number}/temperature", "21.5") for number in range(int(50_000 * SCALE))]
     with explained(node):
         assert all(client.publish_all(messages, window=500, size=100, retain=True))
+
+
+def topic_lists(stage):
+    node, secret = counted_node(stage), "Zq7w" * 8
+    binding = {"audience": "app", "registry": "plant", "topics_from": {"subscribe": ["subs"]}}
+    issuers = [{"name": "accounts", "url": "accounts", "shared_secret": stage.secret(secret), "mqtt": [binding]}]
+    apply(node, registries=[{"id": "plant", "name": "plant", "rules": [{"subscribe": ["{listed}#"]}]}], issuers=issuers)
+    count = int(10_000 * SCALE)
+    apply_devices(node, count // 10, lambda number: {"name": f"user-{number}"})
+
+    def wake(number):
+        filters = [f"homes/{number:08}/things/{it:08}/{'#' if it % 2 else 'state'}" for it in range(20)]
+        token = signed_token(secret, {"iss": "accounts", "aud": "app", "sub": f"user-{number // 10}", "subs": filters})
+        client = RawClient(node.ports["mqtt"], "app", f"phone-{number}", password=token, is_clean=False)
+        client.subscribe("homes/#").leave()
+
+    with explained(node), ThreadPoolExecutor(50) as pool:
+        list(pool.map(wake, range(count)))
 
 
 def nightly_apply(stage):

@@ -1,5 +1,6 @@
 """Moving from EMQX."""
 
+import hashlib
 import importlib
 import json
 import os
@@ -8,9 +9,11 @@ import re
 from cases.console_tutorial import TESTS, TUTORIALS
 from cases.existing_credentials import ISSUER, SECRET, token
 from cases.http_authentication import ALLOW, EXTERNAL, KEY, Service
-from clients import BAD_LOGIN, Client
+from cases.imported_hashes import BCRYPT, SALT, connack
+from clients import ACCEPTED, BAD_LOGIN, NOT_AUTHORIZED, Client
 from mqtt_fleet import AUDIENCE, REGISTRY, MqttFleet
 from nodes import Node
+from raw_client import RawClient
 from stage import HOST, same, until
 
 DENY_ALL = [{"permission": "deny", "action": "all", "topic": "#"}]
@@ -48,6 +51,34 @@ def ignored_fields_are_named(stage):
     same(test_service() + test_issuer(acl={"pub": []}), expected)
     until(lambda: "issuer backend: acl is ignored" in fleet.node.log.read_text(), "the warning")
     same(ignored(fleet.node.log.read_text()), expected)
+
+
+def check_hash_table(node, page):
+    """Each row's flags import a hash that is computed as EMQX's `emqx_passwd` does."""
+    same(connack(node, "meter-1", "m3ter"), ACCEPTED)
+    rows = re.findall(r"^\| `(\w+)` \| (?:`(\w+)` )?\| `(--.*)` \|$", page, re.MULTILINE)
+    same(len(rows), 5)
+    for name, position, flags in rows:
+        salt, user = "" if position == "disable" else SALT, f"{name}-{position}-user"
+        salted = f"{salt}password" if position == "prefix" else f"password{salt}"
+        stored = {"bcrypt": BCRYPT, "plain": salted}.get(name) or hashlib.new(name, salted.encode()).hexdigest()
+        node.stage.file("row.csv", f"user_id,password_hash,salt,is_superuser\n{user},{stored},{salt},false\n")
+        node.run("import", "csv", "row.csv", "--map=id=user_id", "--registry-name=plant-7", "--out", user, *flags.split())
+        node.run("apply", "-f", user)
+        same(connack(node, user, "password"), ACCEPTED)
+
+
+def check_list_table(node, service, page):
+    rows = re.findall(r"^\| `([{\[].*?)` \| (Can publish|Is rejected)(.*) \|$", page, re.MULTILINE)
+    same(len(rows), 6)
+    topics = {"room/7", "room/8/light", "room/%u", "office/7"}
+    for number, (acl, result, details) in enumerate(rows):
+        service.response = 200, ALLOW | {"acl": json.loads(acl)}
+        client = RawClient.recording(node.ports["mqtt"], f"app-{number}", password=EXTERNAL)
+        same(client.connack, ACCEPTED if result == "Can publish" else NOT_AUTHORIZED)
+        if client.connack == ACCEPTED:
+            same({it for it in topics if client.try_publish(it)}, set(re.findall(r"`(.*?)`", details)))
+        client.socket.close()
 
 
 def the_manual_page(stage):
@@ -104,3 +135,6 @@ def the_manual_page(stage):
     stage.file("odd.csv", f"user_id,password\n{old},secret\n")
     node.run("import", "csv", "odd.csv", "--map=id=user_id", "--registry-name=plant-7", "--out=odd")
     assert f"`{old}` is `{new}`" in (stage.folder / "odd/report.md").read_text()
+
+    check_hash_table(node, page)
+    check_list_table(node, service, page)

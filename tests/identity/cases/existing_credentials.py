@@ -13,20 +13,14 @@ from clients import BAD_LOGIN, UNAVAILABLE
 from mqtt_fleet import AUDIENCE, REGISTRY, MqttFleet, issuer
 from nodes import Node
 from provider import Provider
+from signed_tokens import signed_token
 from stage import HOST, PATIENCE_S, same, succeed
 
 ISSUER, SECRET, SHORT_SECRET = "my-backend", "Zq7w" * 12, "Kx9Lm2-short"
 
 
-def encoded(content):
-    return base64.urlsafe_b64encode(content).decode().rstrip("=")
-
-
 def token(secret, bits=256, **claims):
-    claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": "app", "exp": int(time.time()) + 3600} | claims
-    claims = {name: value for name, value in claims.items() if value is not None}
-    content = ".".join(encoded(json.dumps(it).encode()) for it in ({"alg": f"HS{bits}", "typ": "JWT"}, claims))
-    return f"{content}.{encoded(hmac.digest(secret.encode(), content.encode(), f'sha{bits}'))}"
+    return signed_token(secret, {"iss": ISSUER, "aud": AUDIENCE, "sub": "app"} | claims, bits)
 
 
 def shared_secret(stage):

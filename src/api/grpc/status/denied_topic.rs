@@ -68,7 +68,9 @@ fn denial<'a>(
     let found = granted_rights(registry, device, catalog).and_then(|rights| {
         let examine = |id: &str, condition| catalog.obstacle_of_target(registry, id, condition);
         let of_application = is_application.then(|| obstacle::find(&rights, action, text, examine)).flatten();
-        of_application.or_else(|| obstacle::covering_exception(&rights, action, text))
+        of_application
+            .or_else(|| obstacle::listed_pattern(&rights, action, text))
+            .or_else(|| obstacle::covering_exception(&rights, action, text))
     });
     found.map(TopicDenial::Restricted).or_else(|| is_application.then_some(TopicDenial::NotGranted))
 }

@@ -24,7 +24,8 @@ pub struct PublisherRoute {
 
 impl Cacheable for PublisherRoute {
     fn bytes(&self) -> usize {
-        self.bytes
+        // The route may outlast the session whose topic list it holds.
+        self.bytes + self.labels.topics().bytes()
     }
 
     fn epochs(&self) -> SpaceEpochs {

@@ -249,7 +249,8 @@ impl ExternalLogins {
                 (Principal::Device { device: plan.device, registry: registry.clone() }, plan.is_adopted)
             }
         };
-        let credential = ExternalCredential { is_adopted, ..credential };
+        let labels = credential.labels.with_topics(identity.topics.clone());
+        let credential = ExternalCredential { is_adopted, labels, ..credential };
         let credential = CredentialReference::External(Arc::new(credential));
         self.catalog
             .read(|catalog| admission::admitted(catalog, &principal, &credential))

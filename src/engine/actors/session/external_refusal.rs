@@ -24,6 +24,11 @@ pub struct ExternalRefusal {
 }
 
 impl ExternalRefusal {
+    /// The rejection of a [`TopicListError`](crate::domain::topic_list::TopicListError), which omits the claims.
+    pub const fn invalid_topic_list() -> Self {
+        Self::new(Refusal::IdentityTopics, "the topic list is invalid or too long (topics_from)")
+    }
+
     /// A rejection of an unidentified client.
     pub const fn new(why: Refusal, reason: &'static str) -> Self {
         Self { why, reason, entity: None, name: None }
@@ -54,6 +59,7 @@ impl ExternalRefusal {
             | Refusal::IdentityNotListed
             | Refusal::IdentityNameTaken
             | Refusal::IdentityBlocked
+            | Refusal::IdentityTopics
             | Refusal::CredentialRemoved => Reason::NotAuthorized,
             _ => Reason::BadUserNameOrPassword,
         }

@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 use super::resources::space_settings::SpaceSettings;
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
-use crate::domain::label_source::LabelClaims;
+use crate::domain::label_source::SessionClaims;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 use crate::domain::packed::Pack;
@@ -274,7 +274,7 @@ pub struct StoredMessage {
 pub struct StoredPublisher {
     pub device: DeviceId,
     /// The claims of the publishing connection, with which its permission is rechecked. From format 5 on.
-    pub claims: Option<Arc<LabelClaims>>,
+    pub claims: Option<Arc<SessionClaims>>,
 }
 
 impl StoredMessage {
@@ -284,7 +284,7 @@ impl StoredMessage {
     }
 
     /// The claims of [`Self::publisher`].
-    pub fn claims(&self) -> Option<&Arc<LabelClaims>> {
+    pub fn claims(&self) -> Option<&Arc<SessionClaims>> {
         self.publisher.as_ref()?.claims.as_ref()
     }
 }

@@ -67,7 +67,7 @@ fn select(
         index.select(session, rule_selection::select(&who, filters, names, options));
         return;
     }
-    let all = rule_selection::select_each(&who, filters, names, options);
+    let all = rule_selection::select_each(&who, filters, 1, names, options);
     let is_amended = changed.is_some_and(|filter| {
         let selection = all.iter().find(|it| it.0 == filter).map(|it| it.1.clone());
         index.select_filters(session, vec![(filter.into(), selection.unwrap_or_default())])

@@ -13,10 +13,9 @@ use super::subscribers::Subscriber;
 use crate::domain::address::MONITORING;
 use crate::domain::interest::Form;
 use crate::domain::pattern::is_built_in;
-use crate::domain::rule_selection::RuleEntry;
+use crate::domain::rule_selection::{EntryExceptions, RuleEntry};
 use crate::domain::subscription::Grant;
 use crate::domain::visits;
-use crate::mqtt::topic::levels_match;
 
 /// Identifies a list of exceptions. The subscribers of a pattern are sorted by this number first, so a lookup tests
 /// each list once, however many subscribers share it.
@@ -39,8 +38,8 @@ pub(super) struct RestrictedIndex<K> {
     /// The memory of the levels in `conditional`.
     conditional_level_bytes: usize,
     /// The ID of each list of exceptions, and the number of entries that use the list.
-    exception_ids: BTreeMap<Arc<[SmolStr]>, (ExceptionsId, usize)>,
-    exceptions: BTreeMap<ExceptionsId, Arc<[SmolStr]>>,
+    exception_ids: BTreeMap<Arc<EntryExceptions>, (ExceptionsId, usize)>,
+    exceptions: BTreeMap<ExceptionsId, Arc<EntryExceptions>>,
     selected: BTreeMap<K, Selected>,
     /// The number of entries for monitoring topics.
     pub(super) monitoring: usize,
@@ -143,7 +142,7 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
         }
     }
 
-    fn acquire(&mut self, list: &Arc<[SmolStr]>) -> ExceptionsId {
+    fn acquire(&mut self, list: &Arc<EntryExceptions>) -> ExceptionsId {
         let unused = self.exceptions.last_key_value().map_or(NO_EXCEPTIONS, |(id, _)| *id) + 1;
         let (id, users) = self.exception_ids.entry(Arc::clone(list)).or_insert((unused, 0));
         *users += 1;
@@ -151,7 +150,7 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
         *id
     }
 
-    fn release(&mut self, list: &Arc<[SmolStr]>) -> ExceptionsId {
+    fn release(&mut self, list: &Arc<EntryExceptions>) -> ExceptionsId {
         let (id, users) = self.exception_ids.get_mut(list).expect("selected entries are indexed");
         let id = *id;
         *users -= 1;
@@ -175,7 +174,7 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
                 set.for_each(|Subscriber { key: (id, subscriber), .. }, granted| {
                     visits::note();
                     if id != tested.0 {
-                        let spares = |list: &Arc<[SmolStr]>| !list.iter().any(|it| levels_match(it, topic));
+                        let spares = |list: &Arc<EntryExceptions>| !list.cover(topic);
                         tested = (id, id == NO_EXCEPTIONS || self.exceptions.get(&id).is_some_and(spares));
                     }
                     if tested.1 {

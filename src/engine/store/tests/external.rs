@@ -14,6 +14,8 @@ use crate::domain::identity::{DeviceAdmission, HttpAuthenticator, IdentityEndpoi
 use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
+use crate::domain::topic_list::TopicList;
+use crate::store::features::FORMAT_10;
 use crate::store::features::{FORMAT_4, FORMAT_5};
 use crate::store::wire;
 
@@ -23,6 +25,8 @@ fn every_state_reads_back_and_a_changed_authenticator_admits_no_earlier_client()
     check_states(FORMAT_5, LabelSource::Operator);
     let claims = [("site".into(), Some("riga".into())), ("floor".into(), None)];
     check_states(FORMAT_5, LabelSource::of_claims(claims.into()));
+    let topics = TopicList::from_checked(["a/#"], ["b", "c/+"]);
+    check_states(FORMAT_10, LabelSource::Operator.with_topics(topics));
 }
 
 fn check_states(format: u32, labels: LabelSource) {
@@ -44,6 +48,7 @@ fn check_states(format: u32, labels: LabelSource) {
         timeout_ms: 1,
         cache_ms: 0,
         is_status_only: false,
+        topics_from: Default::default(),
     };
     let second = HttpAuthenticator { revision: 2, username_prefix: "other".into(), ..first.clone() };
     let credential = ExternalCredential { labels, ..authenticator_credential(&first) };

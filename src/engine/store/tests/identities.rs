@@ -12,6 +12,7 @@ use crate::domain::identity::{
 };
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{FolderGrant, Role};
+use crate::domain::topic_list::TopicSources;
 use crate::store::features::FORMAT_4;
 use crate::store::wire;
 
@@ -45,6 +46,10 @@ fn issuer(catalog: &Catalog, name: &str, url: &str) -> Issuer {
         admission: admission(catalog),
         name_claim: "sub".into(),
         labels_from: claims(),
+        topics_from: TopicSources {
+            publish: vec!["acl.pub".into()],
+            subscribe: vec!["a".into(), "b".into()],
+        },
     };
     let bindings = [
         ("devices", device),
@@ -176,6 +181,10 @@ fn the_longest_prefix_selects_the_authenticator() {
             timeout_ms: 1,
             cache_ms: 2,
             is_status_only: true,
+            topics_from: TopicSources {
+                publish: vec!["acl.pub".into()],
+                subscribe: vec!["a".into(), "b".into()],
+            },
         };
         apply(&mut catalog, IdentityChange::PutAuthenticator(Arc::new(authenticator))).unwrap();
     }

@@ -10,8 +10,10 @@ use crate::domain::catalog::{ExternalOwner, ExternalRecord, ProvisioningItem};
 use crate::domain::external_credential::{ExternalCredential, IdentitySource};
 use crate::domain::external_identity::{ClaimedDevice, ExternalApplicant};
 use crate::domain::id::DeviceId;
-use crate::domain::label_source::{LabelClaims, LabelSource};
+use crate::domain::label_source::{LabelSource, SessionClaims};
 use crate::domain::labels::Labels;
+use crate::domain::rule::Action;
+use crate::domain::topic_list::TopicList;
 
 pub(super) fn source_to_wire(source: &IdentitySource) -> pb::IdentitySource {
     let source = match source {
@@ -46,13 +48,15 @@ pub(super) fn credential_from_wire(wire: pb::ExternalCredential) -> Result<Exter
         source: source_from_wire(wire.source)?,
         binding_digest: digest(&wire.binding_digest, "binding digest")?,
         is_adopted: wire.is_adopted,
-        labels: wire.labels.map(claims_from_wire).map_or(LabelSource::Device, LabelSource::of_claims),
+        labels: wire.labels.map(claims_from_wire).map_or(LabelSource::Device, LabelSource::new),
     })
 }
 
-pub(super) fn claims_to_wire(claims: &LabelClaims) -> pb::LabelClaims {
-    let mut wire = pb::LabelClaims::default();
-    for (key, value) in claims {
+pub(super) fn claims_to_wire(claims: &SessionClaims) -> pb::LabelClaims {
+    let [listed_publish, listed_subscribe] =
+        Action::ALL.map(|it| claims.topics.filters(it).map(Into::into).collect());
+    let mut wire = pb::LabelClaims { listed_publish, listed_subscribe, ..pb::LabelClaims::default() };
+    for (key, value) in &claims.labels {
         match value {
             Some(value) => wire.present.push(pair(key, value)),
             None => wire.missing.push(key.to_string()),
@@ -61,9 +65,14 @@ pub(super) fn claims_to_wire(claims: &LabelClaims) -> pb::LabelClaims {
     wire
 }
 
-pub(super) fn claims_from_wire(wire: pb::LabelClaims) -> LabelClaims {
+pub(super) fn claims_from_wire(wire: pb::LabelClaims) -> SessionClaims {
     let present = wire.present.into_iter().map(pair_from_wire).map(|(key, value)| (key, Some(value)));
-    present.chain(wire.missing.into_iter().map(|key| (key.into(), None))).collect()
+    let [publish, subscribe] =
+        [&wire.listed_publish, &wire.listed_subscribe].map(|it| it.iter().map(String::as_str));
+    SessionClaims {
+        labels: present.chain(wire.missing.into_iter().map(|key| (key.into(), None))).collect(),
+        topics: TopicList::from_checked(publish, subscribe),
+    }
 }
 
 pub(super) fn applicant_to_wire(applicant: &ExternalApplicant) -> pb::ExternalApplicant {

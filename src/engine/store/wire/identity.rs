@@ -18,6 +18,7 @@ use crate::domain::identity::{
     BoundIdentity, DeviceAdmission, EndpointProxy, HttpAuthenticator, IdentityEndpoint, Issuer,
     IssuerDiscovery, MqttBinding, RoleMapping, SingleSignOn,
 };
+use crate::domain::topic_list::TopicSources;
 use pb::identity_change::Change;
 use pb::issuer::binding::Identity;
 
@@ -70,11 +71,12 @@ pub(super) fn issuer_from_wire(issuer: pb::Issuer) -> Result<Arc<Issuer>, WireEr
 
 fn binding_to_wire(binding: &MqttBinding) -> pb::issuer::Binding {
     let identity = match &binding.identity {
-        BoundIdentity::Device { admission, name_claim, labels_from } => {
+        BoundIdentity::Device { admission, name_claim, labels_from, topics_from } => {
             Identity::Device(pb::issuer::BoundDevice {
                 admission: Some(admission_to_wire(admission)),
                 name_claim: name_claim.to_string(),
                 labels_from: map_to_wire(labels_from),
+                topics_from: topic_sources_to_wire(topics_from),
             })
         }
         BoundIdentity::Registry(id) => Identity::RegistryId(id.to_string()),
@@ -94,6 +96,7 @@ fn binding_from_wire(binding: pb::issuer::Binding) -> Result<MqttBinding, WireEr
             admission: admission_from_wire(device.admission)?,
             name_claim: device.name_claim.into(),
             labels_from: map_from_wire(device.labels_from),
+            topics_from: topic_sources_from_wire(device.topics_from),
         },
         Identity::RegistryId(id) => BoundIdentity::Registry(RegistryId::new(id)),
         Identity::BrokerId(id) => BoundIdentity::Broker(BrokerId::new(id)),
@@ -104,6 +107,19 @@ fn binding_from_wire(binding: pb::issuer::Binding) -> Result<MqttBinding, WireEr
         require: map_from_wire(binding.require),
         disconnect_on_expiry: binding.disconnect_on_expiry,
     })
+}
+
+/// An absent setting is omitted, so that existing data keeps its encoding.
+fn topic_sources_to_wire(sources: &TopicSources) -> Option<pb::TopicSources> {
+    let texts = |paths: &[SmolStr]| paths.iter().map(ToString::to_string).collect();
+    (!sources.is_empty())
+        .then(|| pb::TopicSources { publish: texts(&sources.publish), subscribe: texts(&sources.subscribe) })
+}
+
+fn topic_sources_from_wire(wire: Option<pb::TopicSources>) -> TopicSources {
+    let (wire, paths) =
+        (wire.unwrap_or_default(), |texts: Vec<String>| texts.into_iter().map(Into::into).collect());
+    TopicSources { publish: paths(wire.publish), subscribe: paths(wire.subscribe) }
 }
 
 fn sso_to_wire(sso: &SingleSignOn) -> pb::issuer::SingleSignOn {
@@ -182,6 +198,7 @@ pub(super) fn authenticator_to_wire(authenticator: &HttpAuthenticator) -> pb::Ht
         timeout_ms: authenticator.timeout_ms,
         cache_ms: authenticator.cache_ms,
         is_status_only: authenticator.is_status_only,
+        topics_from: topic_sources_to_wire(&authenticator.topics_from),
     }
 }
 
@@ -199,6 +216,7 @@ pub(super) fn authenticator_from_wire(
         timeout_ms: authenticator.timeout_ms,
         cache_ms: authenticator.cache_ms,
         is_status_only: authenticator.is_status_only,
+        topics_from: topic_sources_from_wire(authenticator.topics_from),
     }))
 }
 

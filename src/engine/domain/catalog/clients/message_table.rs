@@ -282,9 +282,10 @@ fn entity_prefix(topic: &str) -> Option<&str> {
 impl StoredMessage {
     /// The size that counts toward the byte quota.
     pub fn counted_bytes(&self) -> u64 {
-        let claims = self.claims().into_iter().flat_map(|claims| claims.iter());
+        let claims = self.claims().into_iter().flat_map(|claims| claims.labels.iter());
         let claim_bytes: usize =
             claims.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
+        let claim_bytes = claim_bytes + self.claims().map_or(0, |claims| claims.topics.bytes());
         (self.topic.len() + self.payload.len() + self.properties.len() + claim_bytes) as u64
             + MESSAGE_OVERHEAD_BYTES
     }

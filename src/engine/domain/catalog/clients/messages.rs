@@ -175,8 +175,9 @@ impl Catalog {
         }
         // This is safe even if the command is then rejected, because expired messages are already invisible.
         self.remove_expired_messages(at);
-        let publisher = publisher
-            .map(|device| Arc::new(StoredPublisher { device, claims: publisher_labels.claims().cloned() }));
+        let publisher = publisher.map(|device| {
+            Arc::new(StoredPublisher { device, claims: publisher_labels.claims_for_publish(&topic) })
+        });
         let properties = properties[..].into();
         let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {

@@ -34,7 +34,7 @@ pub struct ExternalPlan {
     pub is_adopted: bool,
     /// Whether anything changes. If not, no log entry is needed.
     pub is_change: bool,
-    device_type: DeviceType,
+    pub device_type: DeviceType,
     record: ExternalRecord,
     /// The state of the source's rate limit afterwards, if the device is created.
     rested_at: Option<Timestamp>,

@@ -1,4 +1,4 @@
-//! Evaluates topic rules with the labels of one session instead of those of its device.
+//! Evaluates topic rules with the labels and the topic list of one session instead of those of its device.
 
 use std::cell::OnceCell;
 
@@ -44,7 +44,9 @@ impl Catalog {
         let group = session.principal.device().and_then(|_| self.shared_subscription(session.id));
         let Some(group) = group else { return session.credential.labels().clone() };
         let members = group.members.iter().filter_map(|id| self.session(*id));
-        members.map(|member| member.credential.labels()).fold(LabelSource::Device, LabelSource::intersect)
+        let mut sources = members.map(|member| member.credential.labels());
+        let first = sources.next().cloned().unwrap_or_default();
+        sources.fold(first, LabelSource::intersect)
     }
 }
 
@@ -87,6 +89,7 @@ impl Names for SessionNames<'_> {
         Some(DeviceAttributes {
             labels: labels.as_ref().unwrap_or(stored.labels),
             client_id: self.client_id,
+            topics: self.source.topics(),
             ..stored
         })
     }

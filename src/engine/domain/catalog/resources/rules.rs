@@ -101,9 +101,13 @@ impl Catalog {
         let names = self.with_client(&labels, session.client_id_value());
         let (principal, grants) = (&session.principal, session.grants());
         match session.subscriptions.is_long() {
-            true => {
-                SessionSelection::ByFilter(rule_selection::select_each(principal, grants, &names, options))
-            }
+            true => SessionSelection::ByFilter(rule_selection::select_each(
+                principal,
+                grants,
+                session.subscriptions.len(),
+                &names,
+                options,
+            )),
             false => SessionSelection::Merged(rule_selection::select(principal, grants, &names, options)),
         }
     }

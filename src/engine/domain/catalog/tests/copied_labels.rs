@@ -43,6 +43,7 @@ fn authenticator() -> HttpAuthenticator {
         timeout_ms: 1,
         cache_ms: 0,
         is_status_only: false,
+        topics_from: Default::default(),
     }
 }
 
@@ -155,6 +156,7 @@ fn upgraded_with_issuer() -> Fixture {
             admission: authenticator().admission,
             name_claim: "sub".into(),
             labels_from: [("site".into(), "site".into())].into(),
+            topics_from: Default::default(),
         },
         require: [].into(),
         disconnect_on_expiry: false,

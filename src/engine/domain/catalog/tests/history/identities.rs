@@ -51,6 +51,7 @@ impl Generator {
                 admission: admission(device_type),
                 name_claim: "sub".into(),
                 labels_from: [("owner".into(), "owner".into())].into(),
+                topics_from: Default::default(),
             },
             require: BTreeMap::new(),
             disconnect_on_expiry: false,
@@ -97,6 +98,7 @@ impl Generator {
             timeout_ms: 1000,
             cache_ms: 0,
             is_status_only: self.one_in(2),
+            topics_from: Default::default(),
         };
         Command::ChangeIdentity(IdentityChange::PutAuthenticator(Arc::new(authenticator)))
     }
