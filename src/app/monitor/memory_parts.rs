@@ -10,6 +10,8 @@ use rookery_engine::store::{Store, cached_log_bytes};
 
 /// A subscription in its session and in the index.
 const SUBSCRIPTION_BYTES: u64 = 400;
+/// A further pattern of a subscription, such as a listed filter, without the levels of a wildcard filter.
+const INDEX_ENTRY_BYTES: u64 = 150;
 const IDLE_CONNECTION_BYTES: u64 = 2400;
 /// What TLS adds to a connection.
 const TLS_BYTES: u64 = 8000;
@@ -21,6 +23,7 @@ pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> 
     for space in environment.spaces.all() {
         parts.add(MemoryPart::Sessions, space.subscriptions() as u64 * SUBSCRIPTION_BYTES);
         parts.add(MemoryPart::Sessions, space.filter_level_bytes());
+        parts.add(MemoryPart::Sessions, space.additional_index_entries() as u64 * INDEX_ENTRY_BYTES);
     }
     parts.add(MemoryPart::Sessions, environment.spaces.groups.memory_bytes());
     parts.add(MemoryPart::StoredMessages, environment.catalog.bytes_held_by_snapshot());

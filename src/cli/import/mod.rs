@@ -2,8 +2,8 @@
 //!
 //! An importer produces a [`fleet`] and a [`report`], and [`folder`] writes both. [`files`] reads JSON and YAML
 //! exports, and [`errors`] collects their errors. [`names`], [`labels`], [`hashes`], [`rights`] and [`values`] convert
-//! names, labels, password hashes, permissions, timestamps and log levels to Rookery's formats, and [`hashing`] computes
-//! new hashes.
+//! names, labels, password hashes, permissions, timestamps and log levels to Rookery's formats, and [`hashing`]
+//! computes new hashes.
 //!
 //! [`settings`] has the advice about defaults that differ from those of other brokers.
 //!

@@ -8,8 +8,8 @@
 //! A session with many subscriptions has one selection per filter instead, so that a change need not visit the others.
 //!
 //! A filter has one entry for each listed filter that it overlaps, so that a lookup visits only the sessions that may
-//! read the topic. Beyond [`LISTED_ENTRIES_MAX`], it has one entry for the rule's whole pattern instead, and each lookup
-//! tests the list. Both forms cover the same topics.
+//! read the topic. Beyond [`LISTED_ENTRIES_MAX`], it has one entry for the rule's whole pattern instead, and each
+//! lookup tests the list. Both forms cover the same topics.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

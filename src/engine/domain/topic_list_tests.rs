@@ -45,7 +45,7 @@ fn a_doubtful_list_is_rejected() {
         (json!({"pub": "a"}), "acl.pub must be an array of strings"),
         (json!({"sub": ["a", null]}), "acl.sub must be an array of strings"),
         (json!({"all": denial}), "acl.all must be an array of strings"),
-        (denial.clone(), "acl is not an object"),
+        (denial, "acl is not an object"),
         (json!("a"), "acl is not an object"),
         (json!({"pub": ["a/#/b"]}), "invalid filter"),
         (json!({"pub": [""]}), "invalid filter"),

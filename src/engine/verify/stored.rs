@@ -155,7 +155,7 @@ impl StoredHash {
     pub(super) fn memory_bytes(&self) -> u64 {
         match &self.function {
             Function::Argon2id(params) => u64::from(params.m_cost()) * 1024,
-            Function::Pbkdf2(_) | Function::Fast => 0,
+            Function::Pbkdf2(_) | Function::Fast | Function::Bcrypt(_) => 0,
         }
     }
 

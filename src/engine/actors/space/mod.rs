@@ -344,6 +344,11 @@ impl Space {
         self.index.read().level_bytes() as u64
     }
 
+    /// The index entries beyond one for each subscription.
+    pub fn additional_index_entries(&self) -> usize {
+        self.index.read().additional_entries()
+    }
+
     /// Whether a session of the cluster subscribes to monitoring topics of the space.
     pub fn is_monitored(&self) -> bool {
         self.monitoring.load(Ordering::Relaxed) > 0 || self.is_monitored_by_applications()

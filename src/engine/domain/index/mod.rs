@@ -56,6 +56,8 @@ pub struct SubscriptionIndex<K> {
     custom: FilterIndex<K>,
     /// The custom topic patterns that [`Self::select_custom`] has indexed for each subscriber.
     selected: BTreeMap<K, CustomSelection>,
+    /// The number of patterns in `selected`.
+    selected_count: usize,
     restricted: RestrictedIndex<K>,
     by_filter: ByFilterIndex<K>,
     registry_aliases: FilterIndex<K>,
@@ -76,6 +78,7 @@ impl<K> Default for SubscriptionIndex<K> {
             lifecycle: FilterIndex::default(),
             custom: FilterIndex::default(),
             selected: BTreeMap::new(),
+            selected_count: 0,
             restricted: RestrictedIndex::default(),
             by_filter: ByFilterIndex::default(),
             registry_aliases: FilterIndex::default(),
@@ -208,6 +211,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         if *before == *selection {
             return false;
         }
+        self.selected_count = self.selected_count - before.len() + selection.len();
         let own = Subscriber { key: subscriber, form: Form::PLAIN };
         for (pattern, _) in before {
             if selection.binary_search_by_key(&pattern, |(pattern, _)| pattern).is_err() {
@@ -240,6 +244,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         std::mem::swap(&mut self.by_filter, &mut other.by_filter);
         std::mem::swap(&mut self.custom, &mut other.custom);
         std::mem::swap(&mut self.selected, &mut other.selected);
+        std::mem::swap(&mut self.selected_count, &mut other.selected_count);
         std::mem::swap(&mut self.restricted, &mut other.restricted);
     }
 
@@ -328,6 +333,13 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             + self.by_filter.entries.level_bytes()
     }
 
+    /// By how many the entries that topic rules cause outnumber the subscriptions. A topic list can turn one wildcard
+    /// filter into many entries.
+    pub fn additional_entries(&self) -> usize {
+        let entries = self.selected_count + self.restricted.entry_count + self.by_filter.entries.entry_count;
+        entries.saturating_sub(self.len())
+    }
+
     /// Whether the rules give any subscriber built-in topics.
     pub fn has_built_in_entries(&self) -> bool {
         self.restricted.has_built_in_entries() || self.by_filter.entries.has_built_in_entries()
@@ -346,6 +358,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         self.devices.is_empty()
             && self.level_bytes() == 0
             && self.selected.is_empty()
+            && self.selected_count == 0
             && self.restricted.holds_nothing()
             && self.by_filter.holds_nothing()
             && self.monitoring.is_empty()

@@ -44,6 +44,7 @@ pub(super) struct RestrictedIndex<K> {
     /// The number of entries for monitoring topics.
     pub(super) monitoring: usize,
     pub(super) subscriptions: usize,
+    pub(super) entry_count: usize,
 }
 
 impl<K> Default for RestrictedIndex<K> {
@@ -58,6 +59,7 @@ impl<K> Default for RestrictedIndex<K> {
             selected: BTreeMap::new(),
             monitoring: 0,
             subscriptions: 0,
+            entry_count: 0,
         }
     }
 }
@@ -92,6 +94,7 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
             self.insert(subscriber, entry, *granted);
         }
         self.subscriptions = self.subscriptions - counted + subscriptions;
+        self.entry_count = self.entry_count - before.len() + entries.len();
         let has_changed = before != entries;
         if !entries.is_empty() || subscriptions > 0 {
             self.selected.insert(subscriber, (entries, subscriptions));
@@ -197,6 +200,6 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
             && !self.has_built_in_entries()
             && self.exception_ids.is_empty()
             && self.exceptions.is_empty()
-            && self.monitoring + self.subscriptions == 0
+            && self.monitoring + self.subscriptions + self.entry_count == 0
     }
 }

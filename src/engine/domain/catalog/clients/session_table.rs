@@ -36,6 +36,7 @@ pub(in crate::domain::catalog) struct Sessions<State = ()> {
     /// The number of online devices, not counting applications and live views.
     online: OrdMap<RegistryId, u64>,
     applications_online: u64,
+    topic_list_bytes: u64,
 }
 
 /// How many sessions [`Sessions::deduplicated`] compares.
@@ -56,6 +57,7 @@ impl<State> Default for Sessions<State> {
             lifecycle_readers: OrdMap::new(),
             online: OrdMap::new(),
             applications_online: 0,
+            topic_list_bytes: 0,
         }
     }
 }
@@ -253,7 +255,16 @@ impl<State: Clone> Sessions<State> {
         self.lifecycle_readers.contains_key(space)
     }
 
-    fn count_reader(&mut self, before: Option<&Session>, after: Option<&Session>) {
+    /// The memory of the topic lists of all sessions.
+    pub(in crate::domain::catalog) fn topic_list_bytes(&self) -> u64 {
+        self.topic_list_bytes
+    }
+
+    /// Updates the counts that can change during a session.
+    fn count_change(&mut self, before: Option<&Session>, after: Option<&Session>) {
+        let list_bytes = |session: &Session| session.credential.labels().topics().bytes() as u64;
+        self.topic_list_bytes += after.map_or(0, list_bytes);
+        self.topic_list_bytes -= before.map_or(0, list_bytes);
         let reads = |session: &&Session| {
             (matches!(session.principal, Principal::Registry(_)) || session.device_type.is_application())
                 && session.subscriptions.has_prefix(LIFECYCLE)
@@ -337,14 +348,14 @@ impl<State: Clone> Sessions<State> {
         }
         *self.counts_by_space.entry(session.principal.space()).or_insert(0) += 1;
         *self.counts_by_node.entry(id.node).or_insert(0) += 1;
-        self.count_reader(None, Some(session));
+        self.count_change(None, Some(session));
     }
 
     /// Replaces a session with a new version that has the same identity, client ID and API token.
     pub(in crate::domain::catalog) fn update(&mut self, session: &Arc<Session>) {
         if let Some((known, _)) = self.table.get_mut(&session.id) {
             let before = std::mem::replace(known, Arc::clone(session));
-            self.count_reader(Some(&before), Some(session));
+            self.count_change(Some(&before), Some(session));
         }
     }
 
@@ -369,7 +380,7 @@ impl<State: Clone> Sessions<State> {
         }
         count_down(&mut self.counts_by_space, session.principal.space());
         count_down(&mut self.counts_by_node, id.node);
-        self.count_reader(Some(&session), None);
+        self.count_change(Some(&session), None);
         Some((session, state))
     }
 }

@@ -43,6 +43,7 @@ impl Catalog {
             parts.add(part, count as u64 * item_bytes);
         }
         parts.add(Devices, self.devices.device_bytes());
+        parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.sessions.topic_list_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
         parts.add(StoredMessages, self.messages.memory_bytes());
