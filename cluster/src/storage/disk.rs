@@ -4,12 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 use super::files::block_in_place;
 use crate::interface::disk_space::{DiskProbe, DiskReserve};
 
 /// Within this margin above the reserve, every command requests a measurement.
 const NEAR_BYTES: u64 = 16 * 1024 * 1024;
+
+/// How long a command that is about to be refused waits for a new measurement. After a slower measurement, no command
+/// waits until the disk answers promptly again.
+const RECHECK_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// How much of the reserve a command may use when the disk is nearly full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +45,29 @@ struct MeasuredSpace {
     path: PathBuf,
     free_bytes: AtomicU64,
     total_bytes: AtomicU64,
+    progress: Mutex<MeasurementCounts>,
+    measured: Condvar,
+}
+
+/// The work of the measuring thread.
+#[derive(Default)]
+struct MeasurementCounts {
+    started: u64,
+    finished: u64,
+    is_slow: bool,
 }
 
 impl MeasuredSpace {
+    fn answer_request(&self) {
+        self.progress.lock().started += 1;
+        let since = Instant::now();
+        self.update();
+        let mut progress = self.progress.lock();
+        progress.finished += 1;
+        progress.is_slow = since.elapsed() > RECHECK_WAIT_MAX;
+        self.measured.notify_all();
+    }
+
     /// When measuring fails the last value stays, because a failing `statvfs` says nothing about space and the next
     /// write will show a real problem.
     fn update(&self) {
@@ -76,11 +103,13 @@ impl DiskGuard {
             path: path.to_owned(),
             free_bytes: AtomicU64::new(first.free_bytes),
             total_bytes: AtomicU64::new(first.total_bytes),
+            progress: Mutex::default(),
+            measured: Condvar::new(),
         });
         let ((requests, requested), measured) = (sync_channel(1), Arc::clone(&space));
         std::thread::Builder::new()
             .name("disk-space".to_owned())
-            .spawn(move || requested.iter().for_each(|()| measured.update()))?;
+            .spawn(move || requested.iter().for_each(|()| measured.answer_request()))?;
         Ok(DiskGuard {
             space,
             requests,
@@ -115,6 +144,17 @@ impl DiskGuard {
         let _already_requested = self.requests.try_send(());
     }
 
+    /// Measures again if the disk answers promptly, so that space that was just freed counts.
+    fn recheck(&self) {
+        let mut progress = self.space.progress.lock();
+        let wanted = progress.started + 1;
+        self.refresh_in_background();
+        if !progress.is_slow {
+            self.space.measured.wait_while_for(&mut progress, |it| it.finished < wanted, RECHECK_WAIT_MAX);
+            progress.is_slow |= progress.finished < wanted;
+        }
+    }
+
     /// Fails if the last known free space is below the reserve.
     pub(crate) fn check(&self) -> Result<(), BelowReserve> {
         self.check_for(Importance::Ordinary)
@@ -129,12 +169,14 @@ impl DiskGuard {
         if free_bytes >= reserve_bytes { Ok(()) } else { Err(BelowReserve { free_bytes, reserve_bytes }) }
     }
 
-    /// Accepts or rejects a write of `bytes`. Never waits for the disk.
+    /// Accepts or rejects a write of `bytes`. Only a rejection waits for the disk, and only briefly.
     pub(crate) fn admit(&self, bytes: u64, importance: Importance) -> Result<(), BelowReserve> {
         if self.reserve_bytes == 0 {
             return Ok(());
         }
-        if self.free_bytes() < self.reserve_bytes.saturating_add(NEAR_BYTES) {
+        if self.check_for(importance).is_err() {
+            self.recheck();
+        } else if self.free_bytes() < self.reserve_bytes.saturating_add(NEAR_BYTES) {
             self.refresh_in_background();
         }
         self.check_for(importance)?;
