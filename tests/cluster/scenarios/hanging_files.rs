@@ -79,8 +79,10 @@ fn nodes_keep_serving_while_any_configured_file_hangs() {
             expect_alive(cluster);
             cluster.wait_until_all_ready();
             run(site.is_whole());
-            let status = cluster.run(0, &["status"]);
-            assert!(status.lines().any(|it| it.contains("hanging") && it.contains(named)), "{status}");
+            let status = cluster.run(0, &["status", "--format", "json"]);
+            let warnings =
+                serde_json::from_str::<serde_json::Value>(&status).unwrap()["warnings"].to_string();
+            assert!(warnings.contains("has been hanging") && warnings.contains(named), "{status}");
 
             if file != PASSWORD_FILE {
                 let reloads = || count_in_log(cluster, 0, &["reloaded security.anonymous_password_file"]);
