@@ -281,6 +281,12 @@ impl Partitions {
         if pending_bytes > PENDING_BYTES_MAX { PartitionLoad::Congested } else { PartitionLoad::Free }
     }
 
+    /// The bytes of this node's commands that are not yet applied, in all partitions.
+    #[must_use]
+    pub fn pending_bytes(&self) -> u64 {
+        self.gauges.pending_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed) as u64).sum()
+    }
+
     /// How many more bytes fit on the disks of a majority of the partition's voters; `u64::MAX` if unknown.
     #[must_use]
     pub fn disk_room(&self, partition: u16) -> u64 {

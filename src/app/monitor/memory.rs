@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::actors::environment::Environment;
-use rookery_engine::actors::memory_control::NodeCensus;
+use rookery_engine::actors::memory_control::{NodeCensus, StorageWork};
 use rookery_engine::clock;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::memory::MemoryUse;
@@ -32,7 +32,7 @@ pub async fn watch(
     environment: Arc<Environment>,
     outboxes_bytes_max: u64,
 ) -> Result<(), JoinError> {
-    let Environment { shards, catalog, dispatcher, read_ahead, .. } = &*environment;
+    let Environment { shards, catalog, queues, dispatcher, read_ahead, .. } = &*environment;
     let (mut renewed_at, mut routes_fitted_at) = (clock::monotonic(), clock::monotonic());
     let (mut is_requested, mut has_warned) = (true, false);
     loop {
@@ -45,7 +45,11 @@ pub async fn watch(
         let memory = spawn_blocking(move || measuring.measure_memory(needs_purge)).await?;
         read_ahead.fit_into(memory);
         if let Some(census) = census {
-            census.renew_budget(shards, memory, catalog.bytes_held_by_snapshot(), outboxes_bytes_max);
+            let storage = StorageWork {
+                snapshot_bytes: catalog.bytes_held_by_snapshot(),
+                queue_command_bytes: queues.pending_bytes(),
+            };
+            census.renew_budget(shards, memory, storage, outboxes_bytes_max);
             renewed_at = started;
         }
         if started - routes_fitted_at >= POLL_INTERVAL_MIN {

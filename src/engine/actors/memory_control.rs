@@ -11,13 +11,22 @@ use crate::actors::close::CloseReason;
 use crate::actors::shard::holders::{MemoryVerdict, ShardCensus};
 use crate::actors::shard::{Control, Shards};
 use crate::budget::MemoryAllowance;
-use crate::domain::memory::{MemoryUse, PendingWork};
+use crate::domain::memory::{COPIES_PER_READ, MemoryUse, PendingWork};
 use crate::domain::shedding::{BacklogLimit, connections_to_shed};
 
 /// How long a measurement waits for a busy shard.
 const CENSUS_WAIT: Duration = Duration::from_secs(1);
 /// The outboxes are counted again after at least this many bytes of work, however near they are to their total limit.
 const RECOUNT_BYTES_MIN: u64 = 1 << 20;
+
+/// The storage's work in progress.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StorageWork {
+    /// Replaced payloads that a running snapshot keeps in memory.
+    pub snapshot_bytes: u64,
+    /// Commands that the partitions have yet to copy into their logs and tables.
+    pub queue_command_bytes: u64,
+}
 
 /// The census of each shard; `None` for a shard that has not answered.
 pub struct NodeCensus(Vec<Option<ShardCensus>>);
@@ -37,21 +46,20 @@ impl NodeCensus {
         self.0.iter().flatten().map(bytes).sum()
     }
 
-    /// Renews the budget, and tells each shard whom to close. A running snapshot keeps `snapshot_bytes` of replaced
-    /// payloads in memory.
+    /// Renews the budget, and tells each shard whom to close.
     pub fn renew_budget(
         self,
         shards: &Shards,
         memory: MemoryUse,
-        snapshot_bytes: u64,
+        storage: StorageWork,
         outboxes_bytes_max: u64,
     ) {
         let budget = &shards[0].budget;
         let is_complete = self.0.iter().all(Option::is_some);
         let credit_bytes = memory.credit_bytes(PendingWork {
             promised_bytes: budget.promised_bytes() + self.total(|it| it.undelivered_bytes),
-            held_bytes: budget.held_bytes(),
-            draining_bytes: is_complete.then(|| self.total(|it| it.draining_bytes) + snapshot_bytes),
+            held_bytes: budget.held_bytes() + storage.queue_command_bytes * (COPIES_PER_READ - 1),
+            draining_bytes: is_complete.then(|| self.total(|it| it.draining_bytes) + storage.snapshot_bytes),
         });
         let outbox_bytes: u64 = shards.iter().map(|shard| shard.buffered_bytes.get()).sum();
         let recount_bytes = outboxes_bytes_max.abs_diff(outbox_bytes).max(RECOUNT_BYTES_MIN);

@@ -52,7 +52,7 @@ pub fn unsaved_queue_bytes_max(limit_bytes: u64) -> u64 {
 pub struct PendingWork {
     /// Memory that the work has yet to allocate.
     pub promised_bytes: u64,
-    /// Memory that password hashes and API calls may allocate at any moment.
+    /// Memory that password hashes, API calls and partitions may allocate at any moment.
     pub held_bytes: u64,
     /// Memory that the work is about to free; `None` if that is unknown.
     pub draining_bytes: Option<u64>,

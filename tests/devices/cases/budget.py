@@ -132,7 +132,7 @@ def run_seeds(stage, seeds, scale):
 
 def random_pressure(stage):
     """A debug build on a busy machine cannot promise a round trip."""
-    run_seeds(stage, range(1, 3), pressure.Scale(128, 3, 600, 60_000, 60))
+    run_seeds(stage, range(1, 3), pressure.Scale(256, 1.5, 600, 60_000, 60))
 
 
 def long_random_pressure(stage):

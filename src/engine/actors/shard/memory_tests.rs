@@ -17,7 +17,7 @@ use super::{Control, OutboxLimits, ShardState, shards};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
-use crate::actors::memory_control::NodeCensus;
+use crate::actors::memory_control::{NodeCensus, StorageWork};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::space::traffic::{Presence, Traffic};
@@ -42,6 +42,7 @@ const PACKET_BYTES: usize = HEADER.len() + 128 * 1024;
 struct SmallNode {
     shard: ShardState,
     outboxes_bytes_max: u64,
+    storage: StorageWork,
     peers: Vec<tokio::io::DuplexStream>,
 }
 
@@ -60,7 +61,7 @@ fn count_closed(clients: &[TestClient], reason: &CloseReason) -> usize {
 impl SmallNode {
     fn new() -> Self {
         let shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(1 << 20));
-        Self { shard, outboxes_bytes_max: 1 << 30, peers: Vec::new() }
+        Self { shard, outboxes_bytes_max: 1 << 30, storage: StorageWork::default(), peers: Vec::new() }
     }
 
     /// Takes a census, renews the budget, and lets the shard use it.
@@ -68,7 +69,7 @@ impl SmallNode {
         let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
         let shards = self.shard.shards().clone();
         let (census, _) = tokio::join!(biased; NodeCensus::take(&shards), async { self.turn() });
-        census.renew_budget(&shards, memory, 0, self.outboxes_bytes_max);
+        census.renew_budget(&shards, memory, self.storage, self.outboxes_bytes_max);
         self.turn();
     }
 
@@ -137,6 +138,18 @@ async fn a_shared_payload_is_weighed_once_and_idle_connections_are_not_visited()
     node.pass_ticks(PACKET_TICKS_MAX);
     node.measure(80).await;
     assert!(clients.iter().all(|(_, link)| !link.is_closing()));
+}
+
+/// Slow partitions copied their commands only after a measurement had given the same room to new work.
+#[tokio::test]
+async fn pending_queue_commands_reduce_the_credit_but_a_stopped_partition_leaves_the_minimum() {
+    let (mut node, mut credits) = (SmallNode::new(), Vec::new());
+    for megabytes in [0, 4, 64] {
+        node.storage.queue_command_bytes = megabytes * 1_000_000;
+        node.measure(51).await;
+        credits.push(node.shard.handle().budget.credit());
+    }
+    assert_eq!(credits, [6_000_000, 3_000_000, 750_000]);
 }
 
 /// The kernel's copies of a broadcast could exceed a container's limit.

@@ -154,6 +154,11 @@ impl Queues {
         self.partitions.load(partition)
     }
 
+    /// The bytes of this node's commands that the partitions have not yet applied.
+    pub fn pending_bytes(&self) -> u64 {
+        self.partitions.pending_bytes()
+    }
+
     /// As [`Self::load`], but also applies the allowance of the publisher's space.
     #[inline]
     pub fn load_for(&self, partition: u16, allowance: &QueueAllowance) -> PartitionLoad {
