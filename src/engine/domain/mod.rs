@@ -12,8 +12,8 @@
 //!   to a [`rule_selection`]; the [`index`] stores both;
 //! * flow control: the in-flight [`window`], and [`rate`] limits;
 //! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
-//! * resources: [`name`], [`labels`], [`imported_label`], [`credential`] with its [`certificate_text`], [`log_options`],
-//!   [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
+//! * resources: [`name`], [`labels`], [`imported_label`], [`credential`] with its [`certificate_text`],
+//!   [`log_options`], [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
 //! * silent devices: the [`listening_clock`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
 //! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA

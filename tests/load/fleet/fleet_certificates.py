@@ -104,7 +104,11 @@ class FleetCertificates:
 
     def tls(self, number: int, ca_file: Path) -> ssl.SSLContext:
         """The TLS settings of one device."""
-        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+        from cryptography.hazmat.primitives.serialization import (
+            Encoding,
+            NoEncryption,
+            PrivateFormat,
+        )
 
         context = ssl.create_default_context(cafile=ca_file)
         with tempfile.NamedTemporaryFile(buffering=0) as file:
