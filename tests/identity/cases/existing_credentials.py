@@ -1,12 +1,9 @@
 """Credentials of existing fleets that could not move to Rookery: tokens, services and server certificates."""
 
-import base64
-import hmac
 import json
 import os
 import ssl
 import subprocess
-import time
 
 from cases.http_authentication import EXTERNAL, Service
 from clients import BAD_LOGIN, UNAVAILABLE

@@ -182,7 +182,7 @@ fn the_hashes_of_emqx_verify_their_passwords() {
         assert!(StoredHash::parse(stored).unwrap().matches(password.as_bytes()), "{table}");
         assert_eq!(stored.contains("$argon2id$"), algorithm != Bcrypt, "{stored}");
         assert_eq!(report.contains("Salts that were not used"), position == Some(Disable), "{report}");
-        assert!(!report.contains("not imported") && !report.contains(hash), "{report}");
+        assert!(!report.contains("- `salt`") && !report.contains(hash), "{report}");
     }
 }
 
