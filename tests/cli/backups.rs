@@ -28,7 +28,10 @@ fn node_with_messages() -> Node {
         let device = fixture.entity(Role::D1);
         for number in 0..MESSAGES {
             let topic = format!("$devices/{}/state/{number}", device.id());
-            fixture.api.publish(device, &topic, &vec![7; PAYLOAD_BYTES]).await.expect("it is stored");
+            // Random, because backups are compressed.
+            let mut payload = vec![0_u8; PAYLOAD_BYTES];
+            rand::fill(&mut payload[..]);
+            fixture.api.publish(device, &topic, &payload).await.expect("it is stored");
         }
     });
     node
