@@ -18,7 +18,9 @@ def webhook(receiver, device="d1", **keys):
 def add_idle_outputs(plant, count):
     output = {"topics": ["idle"], "http": {"url": Receiver(plant.stage).url}}
     brokers = [{"name": f"tenant-{it}", "outputs": [output | {"name": f"idle-{it}"}]} for it in range(count)]
-    plant.node.run("apply", "-f", plant.stage.file("idle.yaml", json.dumps({"brokers": brokers})))
+    for start in range(0, count, 200):
+        fleet = json.dumps({"brokers": brokers[start : start + 200]})
+        plant.node.run("apply", "-f", plant.stage.file("idle.yaml", fleet))
 
 
 def drain(plant, receiver, backlog=BACKLOG):
