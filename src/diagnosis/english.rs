@@ -3,7 +3,6 @@
 use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, SubscriptionFault};
 use rookery_engine::domain::timestamp::Timestamp;
 
-use super::language::Language;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::system_topics;
@@ -173,7 +172,7 @@ pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingComm
 
 fn subscription_advice(filter: &str, fault: SubscriptionFault) -> &'static str {
     match fault {
-        _ if system_topics::are_requested(filter) => system_topics::advice(filter, Language::English),
+        _ if system_topics::are_requested(filter) => system_topics::advice_in_english(filter),
         SubscriptionFault::NotAllowed => {
             "Subscribe to the device's own topics, such as $me/device/commands/#, or add a topic rule that \
              allows this filter. The device must then subscribe again."

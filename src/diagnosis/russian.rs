@@ -3,7 +3,6 @@
 use rookery_engine::domain::connection_event::{End, MessageFault, Refusal, SubscriptionFault};
 use rookery_engine::domain::timestamp::Timestamp;
 
-use super::language::Language;
 use super::message::RefusedMessage;
 use super::sessions::{CommandObstacle, PersistentSessionFacts, WaitingCommands};
 use super::system_topics;
@@ -136,7 +135,7 @@ pub(super) fn waiting_commands(WaitingCommands { count, obstacle }: &WaitingComm
 
 fn subscription_advice(filter: &str, fault: SubscriptionFault) -> &'static str {
     match fault {
-        _ if system_topics::are_requested(filter) => system_topics::advice(filter, Language::Russian),
+        _ if system_topics::are_requested(filter) => system_topics::advice_in_russian(filter),
         SubscriptionFault::NotAllowed => {
             "Подпишите его на собственные топики, например $me/device/commands/#, или добавьте правило, которое \
              разрешит читать этот. После этого устройство должно подписаться заново."

@@ -1,6 +1,5 @@
 //! `issuer test` and `authenticator test`: the checks of a CONNECT, with explanations, and without changing a device.
 
-use std::fmt::Display;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -21,31 +20,13 @@ use rookery_engine::verify::pool::Requester;
 use rookery_engine::verify::shared_secret::HmacAlgorithm;
 
 use crate::binding;
+use crate::check_result::{IdentityCheck, failed, passed};
 use crate::id_token::{check_id_token, describe_role_claims};
 use crate::ignored::IgnoredField;
 use crate::issuer::{FetchCause, IssuerClient};
 use crate::list_checks::check_topic_list;
 use crate::settings::plan::authenticator_precedence;
 use crate::sources::Identities;
-
-/// The result of one step of a test.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct IdentityCheck {
-    /// The name of the step.
-    pub step: &'static str,
-    /// Whether the check passed.
-    pub ok: bool,
-    /// The explanation of the result.
-    pub detail: String,
-}
-
-pub(crate) fn passed(step: &'static str, detail: impl Display) -> IdentityCheck {
-    IdentityCheck { step, ok: true, detail: detail.to_string() }
-}
-
-fn failed(step: &'static str, detail: impl Display) -> IdentityCheck {
-    IdentityCheck { ok: false, ..passed(step, detail) }
-}
 
 fn ignored(field: IgnoredField) -> IdentityCheck {
     passed("ignored", field.explanation())

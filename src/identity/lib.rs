@@ -6,6 +6,7 @@
 //! `id_token` checks the claims of a single sign-on; `checks` implements `issuer test` and `authenticator test`.
 //! `suspects` keeps wrong passwords from crowding out other requests to a service. [`oauth`] parses login responses.
 //! `ignored` finds the fields that were meant for another broker, and `list_checks` explains a topic list.
+//! Each step of a test has a `check_result`.
 //!
 //! Invariants: each source has its own limits, so a slow one delays only its own clients. No error contains a token, a
 //! password or the body of a response.
@@ -13,6 +14,7 @@
 mod authenticator;
 mod binding;
 mod cache;
+mod check_result;
 mod checks;
 mod discovery;
 mod http;
@@ -27,7 +29,7 @@ mod statistics;
 mod suspects;
 
 pub use authenticator::parse_answer;
-pub use checks::IdentityCheck;
+pub use check_result::IdentityCheck;
 pub use discovery::parse_discovery;
 pub use http::{ProviderAnswer, ProviderError};
 pub use id_token::{check_id_token, describe_role_claims};

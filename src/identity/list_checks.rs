@@ -10,7 +10,7 @@ use rookery_engine::domain::rights::{Ceiling, DeviceRights, Right, Rules};
 use rookery_engine::domain::rule::Action;
 use rookery_engine::domain::topic_list::SuppliedTopics;
 
-use crate::checks::{IdentityCheck, passed};
+use crate::check_result::{IdentityCheck, passed};
 
 /// The list of a client that would be admitted by `plan`, and all permissions that the rules would give the client.
 pub(crate) fn check_topic_list(

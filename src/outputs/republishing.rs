@@ -4,7 +4,6 @@
 //! the registry or broker, which ends loops and keeps a device's payload from passing as the backend's.
 
 use bytes::Bytes;
-use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
@@ -13,7 +12,6 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::properties::{Properties, Property};
 
 use crate::loops::BridgeTrail;
-use crate::record::device_of;
 
 /// An output gets a command without its deadline or status, and so would forward a canceled one.
 pub(crate) const NO_COMMANDS: &str = "the target republish takes no commands";
@@ -21,14 +19,6 @@ pub(crate) const NO_COMMANDS: &str = "the target republish takes no commands";
 /// The kind that a canonical topic or a filter names; `None` for custom topics and lifecycle events.
 pub(crate) fn kind_of(topic: &[u8]) -> Option<Kind> {
     Kind::parse(str::from_utf8(topic).ok()?.strip_prefix('$')?.split('/').nth(2)?)
-}
-
-/// The device that a config belongs to, or else the publisher. Empty if there is none.
-pub(crate) fn device_concerned(message: &QueuedMessage) -> &str {
-    let config_topic =
-        str::from_utf8(&message.topic).ok().filter(|_| kind_of(&message.topic) == Some(Kind::Config));
-    let addressee = config_topic.and_then(|topic| topic.strip_prefix(DEVICES)?.split('/').nth(1));
-    addressee.unwrap_or_else(|| device_of(message))
 }
 
 /// The tag of a space. The creation time distinguishes spaces with the same ID in bridged clusters. A cluster ID would

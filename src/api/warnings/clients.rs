@@ -81,7 +81,7 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
             IncidentKind::SubscriptionRejected { connection, reason } => {
                 if let Some(affected) = still_unsubscribed(catalog, &incident, connection) {
                     let reason = if system_topics::are_requested(topic) {
-                        system_topics::advice(topic, Language::English)
+                        system_topics::advice_in_english(topic)
                     } else {
                         reason
                     };

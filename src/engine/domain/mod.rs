@@ -5,9 +5,9 @@
 //!   [`stable_hash`];
 //! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`],
 //!   [`alias`] and the registry's [`topic_settings`];
-//! * authorization: [`permission`] decides, using the [`device_type`] and the [`rights`] that each [`pattern`] of a
-//!   topic [`rule`] grants; [`rule_warnings`] and [`obstacle`] explain rules; [`refused_publish`] is the policy for
-//!   rejected messages;
+//! * authorization: [`permission`] decides on an `action`, using the [`device_type`] and the [`rights`] that each
+//!   [`pattern`] of a topic [`rule`] grants; [`rule_warnings`] and [`obstacle`] explain rules; [`refused_publish`] is
+//!   the policy for rejected messages;
 //! * subscriptions: [`narrow`] reduces a [`session`]'s [`subscription`] to an [`interest`], and the rules reduce it
 //!   to a [`rule_selection`]; the [`index`] stores both;
 //! * flow control: the in-flight [`window`], and [`rate`] limits;
@@ -37,6 +37,7 @@ pub mod stable_hash;
 pub mod stamp;
 pub mod timestamp;
 
+mod action;
 pub mod address;
 pub mod alias;
 pub mod amount;

@@ -9,6 +9,7 @@ use std::fmt;
 
 use smol_str::SmolStr;
 
+pub use super::action::Action;
 use super::address::{DEVICES, LIFECYCLE, MONITORING, REGISTRIES};
 use super::device_type::DeviceType;
 use super::labels::Labels;
@@ -51,24 +52,7 @@ pub const CONDITION_KEYS_MAX: usize = 8;
 /// The selector key for the [`DeviceType`].
 pub const TYPE: &str = "type";
 
-/// The action to authorize on a topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Action {
-    Publish,
-    Subscribe,
-}
-
 impl Action {
-    pub const ALL: [Self; 2] = [Self::Publish, Self::Subscribe];
-
-    /// The name of the rule's list for this action.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Publish => "publish",
-            Self::Subscribe => "subscribe",
-        }
-    }
-
     /// The parts of a filter that a rule's `pattern` can grant for this action. This serves validation and
     /// explanations; [`super::permission::decide`] enforces the direction.
     pub(super) fn usable_parts(self, filter: &str, pattern: &str) -> Vec<String> {

@@ -13,9 +13,8 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use smol_str::SmolStr;
 
+use super::action::Action;
 use super::claims::Claims;
-use super::pattern::is_built_in;
-use super::rule::Action;
 use crate::mqtt::topic::{TopicFilterError, matches, validate_topic_filter};
 
 /// Maximum number of filters of one session, for publishing and subscribing together.
@@ -210,7 +209,7 @@ fn filters_at<'a>(
     for path in paths {
         for value in array_at(path, claims)? {
             let entry = value.as_str().ok_or_else(|| TopicListError::NotStrings { path: path.clone() })?;
-            if is_built_in(entry) && !entry.starts_with("${") {
+            if entry.starts_with('$') && !entry.starts_with("${") {
                 skipped.insert(entry.to_owned());
                 continue;
             }

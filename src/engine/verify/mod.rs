@@ -6,7 +6,7 @@
 //!   and `x509_names` decodes names. [`usage`] checks what a certificate is for, and [`crl`] reads revocation lists.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
-//!   An imported hash of one round of SHA-2 is [`wrapped`] in Argon2id.
+//!   An imported hash of one round of SHA-2 is [`wrapped`] in Argon2id, and keeps its `digest_scheme`.
 //! * Tokens: [`jwt`] verifies tokens with the keys of [`jwks`] or a [`shared_secret`], and [`service_key`] handles
 //!   service account keys.
 //!
@@ -19,6 +19,7 @@ pub mod certificate;
 pub mod chain;
 pub mod crl;
 mod curve;
+mod digest_scheme;
 pub mod generate;
 pub mod hash;
 pub mod jwks;

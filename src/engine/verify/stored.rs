@@ -13,7 +13,7 @@ use ring::{hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
-use super::wrapped::{DigestScheme, WRAPPED_PREFIX};
+use super::digest_scheme::{DigestScheme, WRAPPED_PREFIX};
 
 /// The cost limit for a stored hash. Hashes also come from imports and snapshots, and must not be able to stall a node.
 pub const MEMORY_KIB_MAX: u32 = 64 * 1024;
@@ -104,7 +104,7 @@ impl StoredHash {
             return Ok(Self { function: bcrypt(text)?, salt: Vec::new(), output: Vec::new(), inner: None });
         }
         if let Some(rest) = text.strip_prefix(WRAPPED_PREFIX) {
-            return match DigestScheme::split(rest)? {
+            return match DigestScheme::split(rest).ok_or(StoredHashError::Damaged)? {
                 (scheme, outer) if outer.starts_with("$argon2id$") => {
                     Ok(Self { inner: Some(scheme), ..Self::parse(outer)? })
                 }

@@ -4,106 +4,14 @@
 //! computes that digest first. The stored text is `$rookery-wrapped$ALGORITHM$POSITION$SALT`, with the salt in Base64,
 //! followed by the Argon2id hash.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ring::digest;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+pub use super::digest_scheme::{DigestAlgorithm, DigestScheme, SaltPosition};
 use super::hash::{Hasher, matches};
-use super::stored::StoredHashError;
-
-pub(super) const WRAPPED_PREFIX: &str = "$rookery-wrapped$";
 
 /// With a longer salt, the text would exceed the limit for stored hashes.
 const SALT_BYTES_MAX: usize = 256;
-
-/// The function of a [`OneRoundHash`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DigestAlgorithm {
-    Sha256,
-    Sha512,
-}
-
-impl DigestAlgorithm {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Sha256 => "sha256",
-            Self::Sha512 => "sha512",
-        }
-    }
-
-    pub fn output_bytes(self) -> usize {
-        self.function().output_len()
-    }
-
-    fn function(self) -> &'static digest::Algorithm {
-        match self {
-            Self::Sha256 => &digest::SHA256,
-            Self::Sha512 => &digest::SHA512,
-        }
-    }
-}
-
-/// Whether the salt precedes or follows the password. An unsalted hash has an empty salt in either position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SaltPosition {
-    Prefix,
-    Suffix,
-}
-
-impl SaltPosition {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Prefix => "prefix",
-            Self::Suffix => "suffix",
-        }
-    }
-}
-
-/// How another broker computed the digest of one password.
-#[derive(Clone)]
-pub struct DigestScheme {
-    pub algorithm: DigestAlgorithm,
-    pub position: SaltPosition,
-    pub salt: Vec<u8>,
-}
-
-impl DigestScheme {
-    /// Splits the text after [`WRAPPED_PREFIX`] into the scheme and the outer hash.
-    pub(super) fn split(text: &str) -> Result<(Self, &str), StoredHashError> {
-        let (end, _) = text.match_indices('$').nth(2).ok_or(StoredHashError::Damaged)?;
-        let (fields, outer) = text.split_at(end);
-        let mut fields = fields.split('$');
-        let (algorithm, position) = (fields.next(), fields.next());
-        let algorithm = [DigestAlgorithm::Sha256, DigestAlgorithm::Sha512]
-            .into_iter()
-            .find(|it| Some(it.as_str()) == algorithm);
-        let position =
-            [SaltPosition::Prefix, SaltPosition::Suffix].into_iter().find(|it| Some(it.as_str()) == position);
-        let salt = fields.next().and_then(|digits| STANDARD_NO_PAD.decode(digits).ok());
-        match (algorithm, position, salt) {
-            (Some(algorithm), Some(position), Some(salt)) => Ok((Self { algorithm, position, salt }, outer)),
-            _ => Err(StoredHashError::Damaged),
-        }
-    }
-
-    pub(super) fn digest(&self, password: &[u8]) -> digest::Digest {
-        let parts = match self.position {
-            SaltPosition::Prefix => [&self.salt[..], password],
-            SaltPosition::Suffix => [password, &self.salt[..]],
-        };
-        let mut context = digest::Context::new(self.algorithm.function());
-        parts.into_iter().for_each(|part| context.update(part));
-        context.finish()
-    }
-
-    /// The stored text before the outer hash.
-    fn header(&self) -> String {
-        let (algorithm, position) = (self.algorithm.as_str(), self.position.as_str());
-        format!("{WRAPPED_PREFIX}{algorithm}${position}${}", STANDARD_NO_PAD.encode(&self.salt))
-    }
-}
 
 /// Why a one-round hash cannot be wrapped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -150,8 +58,9 @@ impl OneRoundHash {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verify::digest_scheme::WRAPPED_PREFIX;
     use crate::verify::hash::{HashCost, fast_hash};
-    use crate::verify::stored::StoredHash;
+    use crate::verify::stored::{StoredHash, StoredHashError};
 
     fn one_round(salt: &[u8], password: &[u8]) -> Result<OneRoundHash, OneRoundError> {
         let (algorithm, position) = (DigestAlgorithm::Sha256, SaltPosition::Suffix);

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::clock;
+use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::queue::QueuedMessage;
 
 use super::lanes::LaneMessage;
 use super::memory::MemoryCharge;
 use super::shared::RunnerState;
 use crate::pace::now;
 use crate::record::OutputRecord;
-use crate::republishing::device_concerned;
+use crate::republishing::kind_of;
 use crate::turns::TURN;
 
 /// The records of a batch may exceed `batch.bytes`, which counts messages, by this factor.
@@ -124,4 +127,12 @@ fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalo
         records.retain(|record| unsent.contains(&record.id));
     }
     MessageRecords { source, records }
+}
+
+/// The device that a config belongs to, or else the publisher. Empty if there is none.
+fn device_concerned(message: &QueuedMessage) -> &str {
+    let config_topic =
+        str::from_utf8(&message.topic).ok().filter(|_| kind_of(&message.topic) == Some(Kind::Config));
+    let addressee = config_topic.and_then(|topic| topic.strip_prefix(DEVICES)?.split('/').nth(1));
+    addressee.unwrap_or_else(|| device_of(message))
 }

@@ -9,7 +9,13 @@ from clients import properties
 from fleet_calls import HOLD_FORMAT, Fleet
 from nodes import Node, cluster
 from plant import REGISTRY
-from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, Api
+from rest import (
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    NOT_FOUND,
+    PERMISSION_DENIED,
+    Api,
+)
 from stage import IS_STRICT, same, until
 
 CONFIG = "$devices/d1/config"
