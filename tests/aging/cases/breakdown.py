@@ -25,6 +25,7 @@ from swarm import cheap_password
 
 SCALE = float(os.environ.get("ROOKERY_BREAKDOWN_SCALE", "1"))
 BATCH = 1000
+WARM_UP_SESSIONS = 300
 
 
 def shown_everywhere(stage):
@@ -128,7 +129,7 @@ def topic_lists(stage):
     issuers = [{"name": "accounts", "url": "accounts", "shared_secret": stage.secret(secret), "mqtt": [binding]}]
     apply(node, registries=[{"id": "plant", "name": "plant", "rules": [{"subscribe": ["{listed}#"]}]}], issuers=issuers)
     count = int(10_000 * SCALE)
-    apply_devices(node, count // 10, lambda number: {"name": f"user-{number}"})
+    apply_devices(node, (WARM_UP_SESSIONS + count) // 10, lambda number: {"name": f"user-{number}"})
 
     def wake(number):
         filters = [f"homes/{number:08}/things/{it:08}/{'#' if it % 2 else 'state'}" for it in range(20)]
@@ -136,8 +137,11 @@ def topic_lists(stage):
         client = RawClient(node.ports["mqtt"], "app", f"phone-{number}", password=token, is_clean=False)
         client.subscribe("homes/#").leave()
 
-    with explained(node), ThreadPoolExecutor(50) as pool:
-        list(pool.map(wake, range(count)))
+    with ThreadPoolExecutor(50) as pool:
+        # The first persistent sessions start the queue partitions, which costs the same for any fleet.
+        list(pool.map(wake, range(WARM_UP_SESSIONS)))
+        with explained(node):
+            list(pool.map(wake, range(WARM_UP_SESSIONS, WARM_UP_SESSIONS + count)))
 
 
 def nightly_apply(stage):
