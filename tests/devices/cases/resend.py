@@ -44,12 +44,13 @@ def listener_of(fleet, **options):
 def one_device(stage):
     """Repeating `twin set` sent nothing and said nothing, and no other command sent a config again."""
     fleet = Fleet(stage)
-    node, listener = fleet.node, listener_of(fleet)
+    node, listener = fleet.node, listener_of(fleet, version=5)
     assert "nothing was sent" not in node.attempt("twin", "set", "pump-1", '{"a":1}').stderr
     again = node.attempt("twin", "set", "pump-1", '{"a":1}')
     assert again.returncode == 0 and "nothing was sent" in again.stderr and "sent" not in again.stdout, again
     fleet.patch({"state": "ON"}, part="switch")
-    fleet.connect(REGISTRY).publish(b"\xff", topic=f"{CONFIG}/raw", properties=properties(MessageExpiryInterval=600))
+    expiring = properties(MessageExpiryInterval=600)
+    fleet.connect(REGISTRY, version=5).publish(b"\xff", topic=f"{CONFIG}/raw", properties=expiring)
     before = fleet.twin()
     heard_since(fleet, listener)
 
@@ -142,8 +143,7 @@ def needs_format_10(stage):
     fleet.switch_format(10)
     same(fleet.node.json("twin", "resend", "pump-1")["configs"], 1)
     # The log with the command replays.
-    fleet.node.kill()
-    fleet.node.up()
+    fleet.restart()
     same(fleet.twin()["config"], {"a": 1})
 
 

@@ -169,7 +169,7 @@ def nodes_that_differ(stage):
     nodes[1].up()
     until(lambda: open_nodes() == ["n1", "n3"], open_nodes)
     until(lambda: nodes[0].attempt("status", "--strict").returncode == 0, "the notice does not fail --strict")
-    assert 'n3 admits anonymous clients as "guest"' in " ".join(nodes[0].run("status").split())
+    assert 'n3 admits anonymous clients as "guest"' in " ".join(nodes[0].run("status", "--warnings").split())
     same(open_nodes(nodes[0].token("--grant", "default=admin")), [])
 
 

@@ -58,22 +58,29 @@ def beside_999_idle_outputs(stage):
 
 
 def from_a_target_that_is_down(stage):
-    """Each message of `greedy` becomes 50 kB of records, so its one batch borrows most of the memory."""
+    """Each message becomes 50 kB of records, so the batches of two outputs borrow most of the memory."""
     plant = Plant(stage, Node(stage, settings={"ROOKERY_OUTPUTS__MEMORY_BYTES_MAX": str(4 << 20)}).up())
-    down, busy = Receiver(stage, lambda _: 503), Receiver(stage)
+    down, busy = {name: Receiver(stage, lambda _: 503) for name in ("first", "second")}, Receiver(stage)
     keys = {"each": "json.items", "fields": {"n": "json.n", "copy": "text"}, "batch": {"bytes": "16MiB", "wait": "1s"}}
-    greedy = {f"greedy-{it}": webhook(down, "d2", **keys) for it in range(2)}
+    greedy = {name: webhook(receiver, "d2", **keys) for name, receiver in down.items()}
     plant.apply(out=webhook(busy, fields={"json": "json"}), **greedy)
     add_idle_outputs(plant, 20)
-    share = (4 << 20) // 23
+    for name in down:
+        plant.node.run("output", "pause", name)
     plant.client("d2").publish(*[{"n": it, "items": [0] * 50, "text": "x" * 800} for it in range(40)])
-    until(lambda: any(len(it.body) > share for it in down.requests), "a request with borrowed memory")
+    for name in down:
+        plant.node.run("output", "resume", name)
 
-    # The shortage makes the stalled outputs repeat their messages within their share.
-    until(lambda: len(down.requests[-1].body) < share, "the loan is repaid")
+    def has_repaid(receiver):
+        """Whether a request above the output's share was repeated within the share."""
+        sizes = [len(it.body) for it in receiver.requests]
+        return sizes and max(sizes) > (4 << 20) // 23 > sizes[-1]
+
+    until(lambda: any(map(has_repaid, down.values())), "a loan is repaid")
+    # Within its own share, a request has a few records.
     assert max(drain(plant, busy, BACKLOG[:1000])) >= 50
-    down.judge = lambda _: 200
-    for name in greedy:
+    for name, receiver in down.items():
+        receiver.judge = lambda _: 200
         plant.until_status(name, waiting=0, sent=40, dead=0)
-    accepted = [record["n"] for it in down.requests if it.status == 200 for record in it.json()]
-    same(sorted(accepted), sorted([*range(40)] * 100))
+        accepted = [record["n"] for it in receiver.requests if it.status == 200 for record in it.json()]
+        same(accepted, sorted([*range(40)] * 50))
