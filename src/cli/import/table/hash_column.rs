@@ -32,11 +32,11 @@ pub(super) enum HashColumnError {
     #[error(
         "--hash-algorithm needs a column password_hash: select the hashes with --map password_hash=COLUMN"
     )]
-    NoHashes,
+    HashesMissing,
     #[error("the table has salts, so --salt-position is required: use salt_position of EMQX's authenticator")]
-    NoPosition,
+    UnknownPosition,
     #[error("the table has no salts: select them with --map salt=COLUMN, or use --salt-position disable")]
-    NoSalts,
+    SaltsMissing,
 }
 
 /// Why a cell is not a hash of the given algorithm. The error never includes the hash.
@@ -60,7 +60,7 @@ impl HashColumn {
     ) -> Result<Option<Self>, HashColumnError> {
         let Some(algorithm) = arguments.hash_algorithm else { return Ok(None) };
         if !table.columns.iter().any(|column| column.fields.contains(&Field::PasswordHash)) {
-            return Err(HashColumnError::NoHashes);
+            return Err(HashColumnError::HashesMissing);
         }
         let algorithm = match algorithm {
             HashAlgorithm::Bcrypt => return Ok(Some(Self::Bcrypt)),
@@ -68,10 +68,10 @@ impl HashColumn {
             HashAlgorithm::Sha512 => DigestAlgorithm::Sha512,
         };
         let position = match arguments.salt_position {
-            None if has_values(table, &Field::Salt) => return Err(HashColumnError::NoPosition),
+            None if has_values(table, &Field::Salt) => return Err(HashColumnError::UnknownPosition),
             None | Some(SaltSetting::Disable) => None,
             Some(_) if !table.columns.iter().any(|column| column.fields.contains(&Field::Salt)) => {
-                return Err(HashColumnError::NoSalts);
+                return Err(HashColumnError::SaltsMissing);
             }
             Some(SaltSetting::Prefix) => Some(SaltPosition::Prefix),
             Some(SaltSetting::Suffix) => Some(SaltPosition::Suffix),
