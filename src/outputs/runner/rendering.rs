@@ -15,7 +15,7 @@ use super::lanes::LaneMessage;
 use super::memory::MemoryCharge;
 use super::shared::RunnerState;
 use crate::pace::now;
-use crate::record::OutputRecord;
+use crate::record::{OutputRecord, device_of};
 use crate::republishing::kind_of;
 use crate::turns::TURN;
 
