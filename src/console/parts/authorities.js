@@ -137,18 +137,23 @@ export async function expiredCertificatesCard(registryId, signal) {
    */
   const turnOff = (box) => set({ [box.name]: false, ...(disconnects.checked && { [disconnects.name]: false }) });
   show(await get(path, {}, signal));
-  for (const [box, key] of [
-    [rejects, 'expired'],
-    [disconnects, 'disconnect_expired'],
-  ]) {
+  /**
+   * @param {HTMLInputElement} box
+   * @param {{ title: string, text: string, action: string }} question asked before the setting is turned on
+   */
+  const onClick = (box, question) =>
     box.addEventListener('click', (/** @type {Event} */ event) => {
       // The box changes only after the server has accepted the setting.
       event.preventDefault();
-      const question = { title: t(`${key}.question`), text: t(`${key}.text`), action: t(`${key}.confirm`) };
       if (box.checked) ask({ ...question, act: () => set({ [box.name]: true }) });
       else turnOff(box).catch((error) => fill(errors, failure(error)));
     });
-  }
+  onClick(rejects, { title: t('expired.question'), text: t('expired.text'), action: t('expired.confirm') });
+  onClick(disconnects, {
+    title: t('disconnect_expired.question'),
+    text: t('disconnect_expired.text'),
+    action: t('disconnect_expired.confirm'),
+  });
   return make(
     'section.card',
     make('h2', t('expired.title')),
