@@ -36,7 +36,8 @@ STEP = re.compile(
 
 
 def reading_order():
-    links = re.findall(r"\]\(([\w-]+/[\w-]+\.md)\)", (ROOT / "docs/README.md").read_text())
+    chapters = (ROOT / "docs/README.md").read_text().split("## Get started")[1]
+    links = re.findall(r"\]\(([\w-]+/[\w-]+\.md)\)", chapters)
     pages = [ROOT / "docs" / link for link in dict.fromkeys(links) if not link.startswith(TESTED_ELSEWHERE)]
     pages = [page for page in pages if "```sh\n" in page.read_text()]
     tutorials = set((ROOT / "docs/tutorials").iterdir()) - {ROOT / "docs" / it for it in TESTED_ELSEWHERE}
