@@ -224,7 +224,7 @@ def secrets_restart_and_restore(stage):
     node.run("backup", "create", backup)
     node.stop()
     files = [backup, node.log, stage.file("shown", str(shown)), *filter(lambda it: it.is_file(), node.data.rglob("*"))]
-    assert fleet.legacy["url"].encode() in backup.read_bytes(), "compression would hide secrets from this search"
+    assert fleet.legacy["url"].encode() in read_if_present(backup), "compression would hide secrets from this search"
     for file in files:
         content = read_if_present(file)
         assert not [secret for secret in fleet.secrets if secret.encode() in content], file

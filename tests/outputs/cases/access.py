@@ -6,6 +6,7 @@ Every target here is the case's own. Other ranges of addresses are checked in sr
 import base64
 import json
 
+from node_files import read_if_present
 from nodes import Node
 from plant import OUTPUTS, Plant
 from receiver import Receiver
@@ -135,7 +136,7 @@ def secrets_are_never_shown(stage, database):
     node.run("backup", "create", "--queues", backup)
     node.stop()
     files = [backup, node.log, *(it for it in node.data.rglob("*") if it.is_file())]
-    places = {name: text.encode() for name, text in shown.items()} | {it: it.read_bytes() for it in files}
+    places = {name: text.encode() for name, text in shown.items()} | {it: read_if_present(it) for it in files}
     # Otherwise the backup would hide a secret from this search by the way it is packed.
     assert receiver.url.encode() in places[backup]
     for secret in (SECRET, PASSWORD, signing, "the-bytes-of-the-signing-key"):
