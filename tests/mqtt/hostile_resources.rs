@@ -17,7 +17,8 @@ fn slow_and_silent_connections_end_at_a_deadline() {
     run(async {
         let fixture = fixture().await;
         let mut bystander = Bystander::connect(&fixture).await;
-        let connect = Connect::new("slow").encode();
+        // Too long to be completed before the deadline.
+        let connect = Connect::new(&"slow".repeat(5)).encode();
         let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
         let (tcp, tls) = (node().address("mqtt"), node().address("mqtts"));
         let mut silent =
