@@ -10,7 +10,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Messages", &["mqtt", "message", "output", "session", "trace", "group", "queue"]),
     ("Fleet files", &["apply", "export", "import"]),
     ("Monitoring and troubleshooting", &["status", "top", "usage", "refused", "space"]),
-    ("Security", &["context", "token", "login", "logout", "issuer", "authenticator", "certificate", "audit"]),
+    ("Security", &["token", "login", "logout", "context", "issuer", "authenticator", "certificate", "audit"]),
     ("Cluster administration", &["cluster", "node", "partition", "quota", "backup"]),
 ];
 
