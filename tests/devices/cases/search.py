@@ -91,6 +91,7 @@ def errors(stage):
     for query in ({"where": "int(state.firmware) == 2"}, {"countBy": "int(state.firmware)"}):
         answer = fleet.search(**query)
         assert int(answer["errors"]) == 2 and answer["error"], answer
+        same(int(answer["withoutValue"]), int("countBy" in query))
         same(
             [it["id"] for it in answer.get("devices", [])] or counts(answer), ["d1"] if "where" in query else [("2", 1)]
         )

@@ -1,6 +1,7 @@
 //! Device search with CEL expressions: a scan of a catalog snapshot, on a dedicated thread. There is no index, so
 //! publishing a device state incurs no index maintenance.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -59,8 +60,6 @@ fn time_limit(devices: usize) -> Duration {
 /// The result for one device.
 enum ScanVerdict {
     Skipped,
-    /// The device matches the condition, but lacks a key that `count_by` reads.
-    WithoutValue,
     /// `label` is the value of `count_by`.
     Matches {
         label: Option<String>,
@@ -158,14 +157,16 @@ impl<'a> Scan<'a> {
                 self.time_max.as_secs()
             )));
         }
-        match device_variables::evaluate(self.catalog, device, self.now, |it| self.verdict(it)) {
+        let is_selected = Cell::new(false);
+        match device_variables::evaluate(self.catalog, device, self.now, |it| self.verdict(it, &is_selected))
+        {
             Ok(ScanVerdict::Matches { label }) => {
                 if let Some(label) = label {
                     *self.counts.entry(label).or_default() += 1;
                 }
                 return Ok(true);
             }
-            Ok(ScanVerdict::WithoutValue) => self.without_value += 1,
+            Err(NoValue::MissingKey(_)) if is_selected.get() => self.without_value += 1,
             Ok(ScanVerdict::Skipped) | Err(NoValue::MissingKey(_)) => {}
             Err(why) => {
                 if self.errors.first_message.is_empty() {
@@ -208,17 +209,20 @@ impl<'a> Scan<'a> {
         pb::ListDeviceSummariesResponse { counts, others, without_value, errors, error, ..Default::default() }
     }
 
-    fn verdict(&self, variables: &mut Variables<'_>) -> Result<ScanVerdict, NoValue> {
+    /// Sets `is_selected` if the device meets the condition, even if `count_by` then fails.
+    fn verdict(
+        &self,
+        variables: &mut Variables<'_>,
+        is_selected: &Cell<bool>,
+    ) -> Result<ScanVerdict, NoValue> {
         match self.condition.as_ref().map(|condition| variables.evaluate(condition)).transpose()? {
             None | Some(Datum::Bool(true)) => {}
             Some(Datum::Bool(false)) => return Ok(ScanVerdict::Skipped),
             Some(_) => return Err(NoValue::Failed("where must be true or false".to_owned())),
         }
+        is_selected.set(true);
         let label = self.counted.as_ref().map(|counted| count_label(&variables.evaluate(counted)?));
-        match label.transpose() {
-            Err(NoValue::MissingKey(_)) => Ok(ScanVerdict::WithoutValue),
-            label => Ok(ScanVerdict::Matches { label: label? }),
-        }
+        Ok(ScanVerdict::Matches { label: label.transpose()? })
     }
 }
 
