@@ -53,7 +53,10 @@ fn long_commands_show_their_progress_on_a_terminal_only() {
     let directory = janitor::new_directory("progress-");
     let rows: Vec<String> = (0..600).map(|number| format!("meter-{number}")).collect();
     std::fs::write(directory.join("d.csv"), format!("name\n{}\n", rows.join("\n"))).expect("it is writable");
-    std::fs::write(directory.join("payload"), vec![b'x'; 250_000]).expect("it is writable");
+    // Random, because backups are compressed.
+    let mut payload = vec![0_u8; 250_000];
+    rand::fill(&mut payload[..]);
+    std::fs::write(directory.join("payload"), payload).expect("it is writable");
     let broker = json(&node, &["broker", "create", "files"]);
     for topic in ["a", "b", "c", "d", "e"] {
         let (id, file) = (crate::id(&broker), directory.join("payload").display().to_string());
