@@ -57,6 +57,14 @@ const SOON: Duration = Duration::from_secs(3);
 /// Time until all members are asked again, if nothing has changed.
 const REFRESH: Duration = Duration::from_secs(60);
 
+/// The result of asking all other members.
+struct TrustRound {
+    /// Whether this node was in the member list that was asked. A later list may have members that were not.
+    is_listed: bool,
+    /// Each other member's ID with its response.
+    replies: Vec<(u64, TrustReply)>,
+}
+
 /// Exchanges the CA and the admin token with other members.
 pub struct SharedTrust {
     store: Arc<Store>,
@@ -162,8 +170,8 @@ impl SharedTrust {
         self.store.catalog().read(is_in_force).then_some(token)
     }
 
-    /// Sends a request to all other members, and returns each node ID with its response.
-    async fn ask(&self, asked: AskTrust, limit: Duration) -> Vec<(u64, TrustReply)> {
+    /// Sends a request to all other members.
+    async fn ask(&self, asked: AskTrust, limit: Duration) -> TrustRound {
         let question = Question { question: Some(question::Question::Trust(asked)) }.encode_to_vec();
         let own_id = self.own_id();
         let members = Arc::clone(&self.store.members().borrow());
@@ -172,21 +180,22 @@ impl SharedTrust {
             let answer = timeout(limit, self.store.ask(node_id, question.clone().into())).await;
             (node_id, answer.map_or(TrustReply::Silent, TrustReply::new))
         });
-        join_all(replies).await
+        let is_listed = members.iter().any(|member| member.node_id == own_id);
+        TrustRound { is_listed, replies: join_all(replies).await }
     }
 
     /// Chooses this node's permanent CA: its own, or the cluster's.
     async fn settle(self: &Arc<Self>, directory: &Path) -> Result<(), ServerPkiError> {
+        if self.own_id() == u64::from(FOUNDER) {
+            let directory = directory.to_owned();
+            return self.with_files(move |_| joint::settle(&directory)).await;
+        }
         let begun = clock::monotonic();
         loop {
-            let replies = match self.own_id() == u64::from(FOUNDER) {
-                true => Vec::new(),
-                false => {
-                    self.ask(AskTrust { authority_key: true, administrator_token: true }, REPLY_MAX).await
-                }
-            };
+            let round =
+                self.ask(AskTrust { authority_key: true, administrator_token: true }, REPLY_MAX).await;
             let (directory, waited) = (directory.to_owned(), clock::monotonic().duration_since(begun));
-            if self.with_files(move |this| this.try_to_settle(&directory, &replies, waited)).await? {
+            if self.with_files(move |this| this.try_to_settle(&directory, &round, waited)).await? {
                 return Ok(());
             }
             sleep(ROUND).await;
@@ -197,23 +206,18 @@ impl SharedTrust {
     fn try_to_settle(
         &self,
         directory: &Path,
-        replies: &[(u64, TrustReply)],
+        round: &TrustRound,
         waited: Duration,
     ) -> Result<bool, ServerPkiError> {
-        let own_id = self.own_id();
-        if own_id == u64::from(FOUNDER) {
-            return joint::settle(directory).map(|()| true);
-        }
-        self.take_token(replies);
-        let is_listed = self.store.members().borrow().iter().any(|member| member.node_id == own_id);
+        self.take_token(&round.replies);
         let situation = TrustSituation {
-            own_id,
-            is_listed,
+            own_id: self.own_id(),
+            is_listed: round.is_listed,
             waits_for_unresponsive: waited < WAIT_MAX,
             trusted: joint::trusted(directory),
             has_clients: joint::has_clients(directory),
         };
-        match situation.decide(replies) {
+        match situation.decide(&round.replies) {
             TrustDecision::Wait => return Ok(false),
             TrustDecision::Keep => joint::settle(directory)?,
             TrustDecision::Adopt(authority) => {
@@ -233,7 +237,7 @@ impl SharedTrust {
     async fn refresh(self: &Arc<Self>) -> bool {
         let wants_token = self.has_own_token && self.with_files(|this| this.token().is_none()).await;
         let asked = AskTrust { authority_key: false, administrator_token: wants_token };
-        let replies = self.ask(asked, REFRESH).await;
+        let replies = self.ask(asked, REFRESH).await.replies;
         let is_complete = replies.iter().all(|(_, reply)| {
             !matches!(reply, TrustReply::Silent | TrustReply::Trust(Trust { unsettled: true, .. }))
         });
