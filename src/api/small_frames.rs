@@ -5,18 +5,24 @@
 //! than the client. hyper does not expose that limit, and a window that raises it enough would let every connection
 //! buffer far more.
 //!
-//! Small frames that arrive together are always merged. While a handler has a [`StreamBacklog`], a small frame also
-//! waits for the next ones. The merged bytes stay within the client's flow control window.
+//! Small frames that arrive together are always merged. While a handler has a [`StreamBacklog`], a small frame of a
+//! stream with many unread ones also waits for the next ones. The merged bytes stay within the client's flow control
+//! window.
+//!
+//! hyper does not tell a handler its stream ID, so any handler that catches up releases all streams of its connection.
+//! A call that keeps up can therefore still let a stalled call on the same connection reach the library's limit.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::{Buf as _, BytesMut};
 use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 use rookery_proto::http2::{FrameHeader, HEADER_BYTES, kind};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -32,61 +38,92 @@ const MERGED_BYTES: usize = 1024;
 /// The number of streams whose frames are merged at the same time.
 const STREAMS_MAX: usize = 64;
 
-/// Small frames wait only after this many were passed on while a handler was busy, so interactive calls never wait.
-const UNREAD_FRAMES_MAX: usize = 256;
+/// A stream's small frames wait only after this many of them were passed on while a handler was busy, so interactive
+/// calls never wait.
+const UNREAD_FRAMES_PER_STREAM_MAX: usize = 64;
+
+/// Only this many unread frames are remembered, which is nearly as many as `h2` accepts.
+const UNREAD_FRAMES_MAX: usize = 2048;
 
 /// Whether the handlers of a connection's request streams are behind.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct StreamBacklog {
-    /// Handlers that are not waiting for their next message.
-    busy_handlers: AtomicUsize,
-    /// Small frames passed on since a handler last waited.
-    unread_frames: AtomicUsize,
+    handlers: Mutex<Vec<Arc<HandlerState>>>,
+    /// The stream ID of each small frame that was passed on since a handler last caught up.
+    unread_frames: Mutex<VecDeque<u32>>,
     connection: AtomicWaker,
 }
 
-/// Counts a handler as busy until it is dropped.
-struct BusyHandler(Arc<StreamBacklog>);
+/// The waker of a handler's request stream. A handler that has found no message may wait for something else, such as
+/// the client, instead of for the next message. It is therefore busy as soon as that message arrives.
+struct HandlerState {
+    is_busy: AtomicBool,
+    task: AtomicWaker,
+}
 
-impl BusyHandler {
-    fn new(backlog: &Arc<StreamBacklog>) -> Self {
-        backlog.busy_handlers.fetch_add(1, Ordering::SeqCst);
-        Self(Arc::clone(backlog))
+impl Wake for HandlerState {
+    fn wake(self: Arc<Self>) {
+        self.is_busy.store(true, Ordering::SeqCst);
+        self.task.wake();
     }
 }
 
-impl Drop for BusyHandler {
+/// Keeps a handler in its connection's backlog until it is dropped.
+struct TrackedHandler {
+    state: Arc<HandlerState>,
+    backlog: Arc<StreamBacklog>,
+}
+
+impl TrackedHandler {
+    fn poll_next<S: Stream + Unpin>(&self, requests: &mut S, context: &Context<'_>) -> Poll<Option<S::Item>> {
+        self.state.task.register(context.waker());
+        self.state.is_busy.store(false, Ordering::SeqCst);
+        let polled =
+            requests.poll_next_unpin(&mut Context::from_waker(&Waker::from(Arc::clone(&self.state))));
+        match polled {
+            Poll::Ready(Some(_)) => self.state.is_busy.store(true, Ordering::SeqCst),
+            Poll::Ready(None) | Poll::Pending => self.backlog.release(),
+        }
+        polled
+    }
+}
+
+impl Drop for TrackedHandler {
     fn drop(&mut self) {
-        self.0.busy_handlers.fetch_sub(1, Ordering::SeqCst);
-        self.0.unread_frames.store(0, Ordering::SeqCst);
-        self.0.connection.wake();
+        self.backlog.handlers.lock().retain(|state| !Arc::ptr_eq(state, &self.state));
+        self.backlog.release();
     }
 }
 
 impl StreamBacklog {
     /// Wraps the requests of a call. Every handler of a request stream that can fall behind needs this.
     pub fn track<S: Stream + Unpin>(self: Arc<Self>, mut requests: S) -> impl Stream<Item = S::Item> {
-        let mut busy = Some(BusyHandler::new(&self));
-        stream::poll_fn(move |context| {
-            let polled = requests.poll_next_unpin(context);
-            if matches!(polled, Poll::Ready(Some(_))) {
-                busy.get_or_insert_with(|| BusyHandler::new(&self));
-            } else {
-                busy = None;
-            }
-            polled
-        })
+        let state = Arc::new(HandlerState { is_busy: true.into(), task: AtomicWaker::new() });
+        self.handlers.lock().push(Arc::clone(&state));
+        let handler = TrackedHandler { state, backlog: self };
+        stream::poll_fn(move |context| handler.poll_next(&mut requests, context))
     }
 
-    fn note_small_frames(&self, count: usize) {
-        if self.busy_handlers.load(Ordering::SeqCst) > 0 {
-            self.unread_frames.fetch_add(count, Ordering::SeqCst);
+    /// Whether a small frame of this stream may be passed on now. If so, and a handler is busy, it counts as unread.
+    fn admit(&self, stream_id: u32) -> bool {
+        if !self.handlers.lock().iter().any(|state| state.is_busy.load(Ordering::SeqCst)) {
+            return true;
         }
+        let mut unread = self.unread_frames.lock();
+        if unread.iter().filter(|id| **id == stream_id).count() >= UNREAD_FRAMES_PER_STREAM_MAX {
+            return false;
+        }
+        if unread.len() == UNREAD_FRAMES_MAX {
+            unread.pop_front();
+        }
+        unread.push_back(stream_id);
+        true
     }
 
-    fn is_full(&self) -> bool {
-        self.busy_handlers.load(Ordering::SeqCst) > 0
-            && self.unread_frames.load(Ordering::SeqCst) >= UNREAD_FRAMES_MAX
+    /// Lets the waiting frames through, because a handler has read all of its messages.
+    fn release(&self) {
+        self.unread_frames.lock().clear();
+        self.connection.wake();
     }
 }
 
@@ -155,12 +192,17 @@ impl FrameMerger {
         }
     }
 
-    /// Passes on what is being merged, unless the output is in the middle of a frame. Returns the number of frames.
-    fn flush(&mut self) -> usize {
-        if self.copied_bytes > 0 {
-            return 0;
+    fn flush(&mut self) {
+        self.flush_streams(|_| true);
+    }
+
+    /// Passes on what is being merged for the admitted streams, unless the output is in the middle of a frame.
+    fn flush_streams(&mut self, admit: impl Fn(u32) -> bool) {
+        if self.copied_bytes == 0 {
+            for (stream_id, payload) in self.merging.extract_if(.., |(stream_id, _)| admit(*stream_id)) {
+                write_data(&mut self.output, stream_id, &payload);
+            }
         }
-        self.merging.drain(..).map(|(id, payload)| write_data(&mut self.output, id, &payload)).count()
     }
 }
 
@@ -197,12 +239,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for MergingStream<S> {
                     return Poll::Pending;
                 }
                 backlog.connection.register(context.waker());
-                if backlog.is_full() {
+                merger.flush_streams(|stream_id| backlog.admit(stream_id));
+                if merger.output.is_empty() {
                     return Poll::Pending;
-                }
-                match merger.flush() {
-                    0 => return Poll::Pending,
-                    frames => backlog.note_small_frames(frames),
                 }
             } else if buffer.filled().len() == filled {
                 // The client has closed the connection.

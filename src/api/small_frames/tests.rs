@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use futures::FutureExt as _;
+use futures::channel::mpsc::{UnboundedSender, unbounded};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rookery_proto::http2::GoAwayScanner;
@@ -84,41 +85,90 @@ fn other_protocols_pass_unchanged_and_random_bytes_stay_within_the_limits() {
     }
 }
 
-/// Reads what the library would get without waiting.
-fn available(server: &mut MergingStream<DuplexStream>) -> Vec<u8> {
-    let (mut all, mut piece) = (Vec::new(), [0; 4096]);
-    while let Some(count) = server.read(&mut piece).now_or_never() {
-        all.extend_from_slice(&piece[..count.unwrap()]);
+/// Both ends of a connection after its preface.
+struct TestConnection {
+    client: DuplexStream,
+    server: MergingStream<DuplexStream>,
+}
+
+impl TestConnection {
+    fn new() -> Self {
+        let (client, server) = tokio::io::duplex(4096);
+        let mut connection = Self { client, server: MergingStream::new(server, Arc::default()) };
+        assert_eq!(connection.send(PREFACE), PREFACE);
+        connection
     }
-    all
+
+    /// The requests of a call that has just begun, and a sender that makes a message arrive there.
+    fn call(&self) -> (UnboundedSender<()>, impl Stream<Item = ()> + Unpin + use<>) {
+        let (sender, requests) = unbounded();
+        (sender, Arc::clone(&self.server.backlog).track(requests))
+    }
+
+    /// Returns what the library then gets without waiting.
+    fn send(&mut self, bytes: &[u8]) -> Vec<u8> {
+        self.client.write_all(bytes).now_or_never().unwrap().unwrap();
+        let (mut all, mut piece) = (Vec::new(), [0; 4096]);
+        while let Some(count) = self.server.read(&mut piece).now_or_never() {
+            all.extend_from_slice(&piece[..count.unwrap()]);
+        }
+        all
+    }
+
+    fn send_one_by_one(&mut self, frame: &[u8], count: usize) -> Vec<u8> {
+        (0..count).flat_map(|_| self.send(frame)).collect()
+    }
+}
+
+fn message(stream_id: u32) -> Vec<u8> {
+    frame(kind::DATA, 0, stream_id, &[7; 20])
+}
+
+fn count_small(bytes: &[u8]) -> usize {
+    frames(bytes).iter().filter(|(_, payload)| payload.len() < SMALL_BYTES).count()
 }
 
 /// A client that sent one small frame at a time lost its connection once the handler was 2,300 frames behind.
 #[test]
 fn frames_wait_for_each_other_only_while_the_handler_is_behind() {
-    let ((mut client, server), backlog) = (tokio::io::duplex(4096), Arc::<StreamBacklog>::default());
-    let mut server = MergingStream::new(server, Arc::clone(&backlog));
-    let mut send = |bytes: &[u8]| client.write_all(bytes).now_or_never().unwrap().unwrap();
-    send(PREFACE);
-    assert_eq!(available(&mut server), PREFACE);
-    let (mut requests, message) = (backlog.track(stream::pending::<()>()), frame(kind::DATA, 0, 1, &[7; 20]));
-    let mut received = Vec::new();
-    for _ in 0..10_000 {
-        send(&message);
-        received.extend(available(&mut server));
-    }
-    assert_eq!(frames(&received).iter().filter(|(_, it)| it.len() < SMALL_BYTES).count(), UNREAD_FRAMES_MAX);
+    let mut connection = TestConnection::new();
+    let (_arrivals, mut requests) = connection.call();
+    let mut received = connection.send_one_by_one(&message(1), 10_000);
+    assert_eq!(count_small(&received), UNREAD_FRAMES_PER_STREAM_MAX);
     let ping = frame(kind::PING, 0, 0, &[0; 8]);
-    send(&ping);
-    assert_eq!(available(&mut server), ping);
+    assert_eq!(connection.send(&ping), ping);
 
     assert_eq!(requests.next().now_or_never(), None);
-    received.extend(available(&mut server));
-    assert_eq!(meaning(&received), meaning(&message.repeat(10_000)));
-    for _ in 0..2 * UNREAD_FRAMES_MAX {
-        send(&message);
-        assert_eq!(available(&mut server), message);
+    received.extend(connection.send(&[]));
+    assert_eq!(meaning(&received), meaning(&message(1).repeat(10_000)));
+    assert_eq!(connection.send_one_by_one(&message(1), 200), message(1).repeat(200));
+}
+
+/// `Apply` found no message, and then waited for the client to read its responses. It counted as idle meanwhile.
+#[test]
+fn a_handler_is_behind_as_soon_as_a_message_arrives() {
+    let mut connection = TestConnection::new();
+    let (arrivals, mut requests) = connection.call();
+    assert_eq!(requests.next().now_or_never(), None);
+    arrivals.unbounded_send(()).unwrap();
+    assert_eq!(count_small(&connection.send_one_by_one(&message(1), 3000)), UNREAD_FRAMES_PER_STREAM_MAX);
+
+    drop(requests);
+    assert!(!connection.send(&[]).is_empty(), "the end of the call releases the waiting bytes");
+    assert_eq!(connection.send_one_by_one(&message(1), 200), message(1).repeat(200));
+}
+
+/// A call hung while another call on its connection was behind.
+#[test]
+fn a_stalled_call_does_not_hold_up_other_streams() {
+    let mut connection = TestConnection::new();
+    let _stalled = connection.call();
+    connection.send_one_by_one(&message(1), 300);
+    for stream_id in (3..).step_by(2).take(UNREAD_FRAMES_MAX + 1) {
+        let received = connection.send(&message(stream_id));
+        assert!(meaning(&received).contains_key(&stream_id), "stream {stream_id}");
     }
+    assert_eq!(connection.server.backlog.unread_frames.lock().len(), UNREAD_FRAMES_MAX);
 }
 
 #[test]
