@@ -318,12 +318,13 @@ async fn end_paced(environment: &Environment, ids: &[SessionId], pace: &mut Pace
 
 /// Ends the node's sessions, some in each step, until none is left.
 async fn end_sessions(environment: &Environment, mut pace: Pace) {
+    let sessions = sessions_left(environment);
     while sessions_left(environment) > 0 {
         // Sessions that are still open from the previous round are asked to end again.
         let ids = sessions_here(environment, LISTED_MAX);
         end_paced(environment, &ids, &mut pace, &CloseReason::ShuttingDown).await;
     }
-    tracing::info!(target: LOG_TARGET, "the node is drained");
+    tracing::info!(target: LOG_TARGET, sessions, "the node is drained");
 }
 
 #[cfg(test)]
