@@ -71,15 +71,19 @@ pub fn name_warning(catalog: &Catalog, registry: &RegistryId, rules: &[Rule]) ->
     let selected =
         rules.iter().filter_map(|rule| catalog.device_of_registry(registry, rule.devices.get("id")?));
     let unnamed = catalog.unnamed_devices(registry).take(DEVICES_MAX).map(|device| &**device);
-    unnamed.chain(selected).find_map(|device| missing_name(rules, device))
+    let reading: Vec<_> = rules.iter().enumerate().filter(|(_, rule)| rule.reads_name()).collect();
+    unnamed.chain(selected).find_map(|device| missing_name(reading.iter().copied(), device))
 }
 
-/// Explains the first rule that reads the name of this device, if the device has none.
-pub fn missing_name(rules: &[Rule], device: &Device) -> Option<String> {
+/// Explains the first rule that reads the name of this device, if the device has none. Each rule has its position.
+pub fn missing_name<'a>(
+    mut rules: impl Iterator<Item = (usize, &'a Rule)>,
+    device: &Device,
+) -> Option<String> {
     if !device.name.is_empty() {
         return None;
     }
-    let position = rules.iter().position(|rule| rule.applies_to(&device.traits()) && rule.reads_name())?;
+    let (position, _) = rules.find(|(_, rule)| rule.applies_to(&device.traits()) && rule.reads_name())?;
     Some(format!(
         "rule {} has {{name}}, which grants nothing to devices without a name, such as {}: name them, or use {{id}}",
         rule_number(position),

@@ -86,8 +86,8 @@ impl Rules {
         self.candidates(device).filter(|(_, rule)| rule.applies_to(device))
     }
 
-    /// As [`Self::applying_to`], but without checking the type and the labels.
-    fn candidates(&self, device: &DeviceAttributes<'_>) -> impl Iterator<Item = (usize, &Rule)> {
+    /// The rules that may apply to a device, in order, with their positions. The type and the labels are not checked.
+    pub fn candidates(&self, device: &DeviceAttributes<'_>) -> impl Iterator<Item = (usize, &Rule)> {
         let named = [self.by_id.get(device.id), self.by_name.get(device.name)];
         let mut positions: Vec<usize> =
             named.into_iter().flatten().chain([&self.general]).flatten().copied().collect();

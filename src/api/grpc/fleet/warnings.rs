@@ -44,9 +44,9 @@ impl PermissionWarnings {
     }
 
     fn of_unnamed_device(&mut self, catalog: &Catalog, result: &PutResult) -> Option<String> {
-        let device = catalog.device(&result.id)?;
+        let device = catalog.device(&result.id).filter(|it| it.name.is_empty())?;
         let rules = catalog.all_rules_of(&device.registry_id)?;
-        self.once(&device.registry_id, || missing_name(rules.list(), device))
+        self.once(&device.registry_id, || missing_name(rules.candidates(&device.traits()), device))
     }
 
     fn once(&mut self, registry: &RegistryId, find: impl FnOnce() -> Option<String>) -> Option<String> {
