@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::output::{note, terminal};
 
 /// The state of one command's folder checks. The collections grow only with the command's arguments.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct FolderGuard {
     /// Whether the command changes the resources that it resolves.
     pub is_change: bool,

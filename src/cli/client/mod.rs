@@ -75,7 +75,8 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_s
 /// Largest response accepted, in bytes: a page of 1000 devices with long descriptions fits many times.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A connection to the API, opened by the first call.
+/// A connection to the API, opened by the first call. Clones of an open client share its connection.
+#[derive(Clone)]
 pub struct Client {
     endpoint: Endpoint,
     /// `None` for an API without TLS.

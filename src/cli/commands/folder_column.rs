@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use futures::{StreamExt as _, stream};
+
 use super::CommandContext;
 use super::list::FOLDER;
 use crate::arguments::Format;
@@ -10,6 +12,9 @@ use crate::error::CliError;
 use crate::output::table::Column;
 use crate::output::value::Value;
 use crate::output::{remark, terminal};
+
+/// A table can have a thousand registries, and each lookup takes a round trip.
+const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
 impl CommandContext {
     /// Prints rows whose field `space_field` has the ID of a registry or broker.
@@ -51,11 +56,16 @@ impl CommandContext {
     /// The folder of each registry or broker; `None` if the caller sees only one folder.
     async fn folders_of(&mut self, spaces: BTreeSet<String>) -> Option<HashMap<String, String>> {
         self.client.readable_folders().await.ok()?.filter(|folders| folders.len() > 1)?;
-        let mut folders = HashMap::new();
-        for id in spaces {
-            let matches = self.client.matching_resources(&id).await.ok()??;
-            let found =
-                matches.into_iter().find(|it| it.id == id && SPACES.iter().any(|kind| kind.word == it.kind));
+        let lookups = stream::iter(spaces).map(|id| {
+            let mut client = self.client.clone();
+            async move { (client.matching_resources(&id).await, id) }
+        });
+        let (mut lookups, mut folders) = (lookups.buffer_unordered(CONCURRENT_LOOKUPS_MAX), HashMap::new());
+        while let Some((matches, id)) = lookups.next().await {
+            let found = matches
+                .ok()??
+                .into_iter()
+                .find(|it| it.id == id && SPACES.iter().any(|kind| kind.word == it.kind));
             folders.extend(found.map(|found| (id, found.folder_id)));
         }
         Some(folders)
