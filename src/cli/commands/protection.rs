@@ -191,6 +191,10 @@ fn restrictions(
             "reject expired certificates",
             turns_on(present.reject_expired_certificates, registry.reject_expired_certificates),
         ),
+        (
+            "disconnect clients with expired certificates",
+            turns_on(present.disconnect_expired_certificates, registry.disconnect_expired_certificates),
+        ),
         ("make monitoring private", turns_on(present.private_monitoring, registry.private_monitoring)),
         (
             "change which topics are built in",

@@ -16,6 +16,7 @@ def far_reaching_changes(stage):
     node, shell = Node(stage, settings=NAMED).up(), Shell(stage)
     folder = Folder(node, "north", "")
     folder.run("device create valve --registry plant")
+    folder.run("registry update plant --reject-expired-certificates")
     shell.add_context("production", node, "--protected", "--folder-id", "north")
     shell.run("context", "use", "production")
     before = folder.state()
@@ -36,6 +37,7 @@ def far_reaching_changes(stage):
         line("message delete"): "1 stored message",
         "broker update bus --retained false": "all retained messages",
         "registry update plant --device-queue messages=1": "lower the device queue limits",
+        "registry update plant --disconnect-expired-certificates": "disconnect clients with expired certificates",
         "command send --registry plant --where true -m reset": "2 devices",
         'twin set --registry plant --where true {"speed":0}': "2 devices",
         "twin resend --registry plant --where true": "resend 1 config to",
