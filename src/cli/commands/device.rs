@@ -120,15 +120,17 @@ impl CommandContext {
         changes.set("labels", labels.transpose()?.map(|labels| json!(labels)));
         let flags = "--new-name, --description, --topic-aliases, --labels";
         let reference = arguments.target.reference();
-        let renamed_child = match &arguments.new_name {
-            Some(new_name) => self.child_name(&reference).await.filter(|name| name != new_name),
+        let new_child_name = match &arguments.new_name {
+            Some(new_name) => {
+                self.child_name(&reference).await.filter(|name| name != new_name).and(Some(new_name))
+            }
             None => None,
         };
         self.update(&DEVICE, &reference, changes, flags, arguments.wait.no_wait).await?;
-        if let Some(name) = renamed_child {
+        if let Some(name) = new_child_name {
             note(&format!(
-                "warning: the device reports through a gateway, which identifies it as {name:?}; its reports will stop \
-                 until the gateway sends the new name"
+                "warning: the device reports through a gateway; its reports will stop unless the gateway identifies it \
+                 as {name:?}"
             ));
         }
         Ok(())

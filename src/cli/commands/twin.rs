@@ -55,7 +55,10 @@ impl CommandContext {
         let answer = self.client.call(TWINS, method, request).await?;
         let twin: Twin = typed(&answer)?;
         if twin.unchanged {
-            note("note: the config is unchanged, so nothing was sent; `rookery twin resend` sends it again");
+            let flag = if twin.part.is_empty() { "" } else { " --part" };
+            note(&format!(
+                "note: the config is unchanged, so nothing was sent; `rookery twin resend{flag}` sends it again"
+            ));
         }
         for rollout in twin.overwritten_by {
             note(&format!(

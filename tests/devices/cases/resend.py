@@ -49,6 +49,7 @@ def one_device(stage):
     again = node.attempt("twin", "set", "pump-1", '{"a":1}')
     assert again.returncode == 0 and "nothing was sent" in again.stderr and "sent" not in again.stdout, again
     fleet.patch({"state": "ON"}, part="switch")
+    assert "`rookery twin resend --part`" in node.run("twin", "set", "pump-1", "--part=switch", '{"state":"ON"}')
     expiring = properties(MessageExpiryInterval=600)
     fleet.connect(REGISTRY, version=5).publish(b"\xff", topic=f"{CONFIG}/raw", properties=expiring)
     before = fleet.twin()

@@ -107,7 +107,7 @@ def renamed_child(stage):
         same("reports will stop" in node.run("device", "update", name, "--new-name", new_name), warns)
     # The file restores both names.
     warnings = [it for it in node.run("apply", "-f", site.fleet(out=child())).splitlines() if "will stop" in it]
-    assert len(warnings) == 1 and '"light"' in warnings[0], warnings
+    assert len(warnings) == 1 and 'unless the gateway identifies it as "lamp"' in warnings[0], warnings
 
 
 def two_gateways_while_leaders_die(stage):

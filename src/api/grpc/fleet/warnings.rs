@@ -78,16 +78,15 @@ fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
     result.differences.iter().filter_map(warning).collect()
 }
 
-/// Outputs find a child by its name.
+/// Outputs find a child by its name. The warning must also be true of a rename that restores the gateway's name.
 fn of_renamed_child(catalog: &Catalog, result: &PutResult) -> Option<String> {
-    let before = result.differences.iter().find_map(|difference| match difference {
-        Difference::Value { field: "name", before, .. } => Some(before),
+    let name = result.differences.iter().find_map(|difference| match difference {
+        Difference::Value { field: "name", after, .. } => Some(after),
         _ => None,
     })?;
     catalog.reports_via_gateway(catalog.device(&result.id)?).then(|| {
         format!(
-            "the device reports through a gateway, which identifies it as {before:?}; its reports will stop until the \
-             gateway sends the new name"
+            "the device reports through a gateway; its reports will stop unless the gateway identifies it as {name:?}"
         )
     })
 }
