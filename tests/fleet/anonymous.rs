@@ -164,7 +164,7 @@ fn refused_names_the_origin_or_the_address() {
     let site = Site { node: Node::launch(launch), folder: directory };
     site.must(&format!("broker create lab --id lab --password {PASSWORD}"));
     let (closed, open) = (plain_listener(&site, "127.0.0.1:"), plain_listener(&site, "127.0.0.2:"));
-    let hostile = format!("Origin: http://\"<b>\t{}", "x".repeat(500));
+    let hostile = format!("Origin: http://\"<b>\t`{}", "x".repeat(500));
     run(async {
         assert_eq!(websocket_code(open, &["Origin: capacitor://localhost"]).await, 0);
         assert_eq!(websocket_code(open, &[&hostile]).await, NOT_AUTHORIZED);
@@ -184,5 +184,5 @@ fn refused_names_the_origin_or_the_address() {
     assert!(!wrong_password.contains("anonymous"), "{wrong_password}");
     assert!(address.contains("security.anonymous_addresses") && address.contains("127.0.0.2:"), "{address}");
     assert!(with_username.contains("origin \"http://laps.lan:3000\" is not in"), "{with_username}");
-    assert!(escaped.contains(&format!(r#""http://\"<b>\t{}" is not in"#, "x".repeat(88))), "{escaped}");
+    assert!(escaped.contains(&format!(r#""http://\"<b>\t\x60{}" is not in"#, "x".repeat(87))), "{escaped}");
 }

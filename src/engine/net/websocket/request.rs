@@ -156,10 +156,10 @@ fn has_untrusted_origin(headers: &HeaderMap, origins: &[String]) -> bool {
 fn anonymous_eligibility(headers: &HeaderMap, origins: &[String]) -> AnonymousEligibility {
     let mut sent = headers.get_all(header::ORIGIN).iter();
     let unlisted = sent.find(|origin| !is_listed(origin.to_str().unwrap_or_default(), origins));
-    // The client chooses these bytes, and operators read them.
+    // The client chooses these bytes, and operators read them in a remedy, where backticks mark commands.
     let shown = unlisted.map(|origin| {
         let kept = &origin.as_bytes()[..origin.len().min(ORIGIN_BYTES_MAX)];
-        kept.escape_ascii().to_string().into()
+        kept.escape_ascii().to_string().replace('`', r"\x60").into()
     });
     match (shown, origins.is_empty()) {
         (None, false) => AnonymousEligibility::Eligible,
