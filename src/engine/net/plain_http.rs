@@ -19,7 +19,7 @@ const REQUEST_BYTES_MAX: u64 = 64 * 1024;
 /// Returns without consuming anything if the client may be starting a TLS handshake.
 ///
 /// # Errors
-/// [`HandshakeError::NotTls`] after answering an HTTP request.
+/// [`HandshakeError::NotTls`] after answering an HTTP request, or after the first line of another text protocol.
 pub(super) async fn reject(
     stream: &mut TcpStream,
     local: SocketAddr,
@@ -42,6 +42,11 @@ async fn answer(stream: &mut TcpStream, local: SocketAddr) -> io::Result<()> {
     let (reader, mut writer) = stream.split();
     let mut reader = BufReader::new(reader.take(REQUEST_BYTES_MAX));
     let (mut line, mut address) = (Vec::new(), None);
+    reader.read_until(b'\n', &mut line).await?;
+    // A PROXY header, for example, is not followed by the empty line that ends a request.
+    if !is_request_line(&std::mem::take(&mut line)) {
+        return Ok(());
+    }
     while reader.read_until(b'\n', &mut line).await? > 0 && !line.trim_ascii().is_empty() {
         address = address.or_else(|| address_in(&line));
         line.clear();
@@ -50,6 +55,10 @@ async fn answer(stream: &mut TcpStream, local: SocketAddr) -> io::Result<()> {
     writer.shutdown().await?;
     // Closing with an unread request body would reset the connection, and the client could lose the response.
     tokio::io::copy(&mut reader, &mut tokio::io::sink()).await.map(drop)
+}
+
+fn is_request_line(line: &[u8]) -> bool {
+    line.rsplit(|byte| *byte == b' ').next().is_some_and(|version| version.starts_with(b"HTTP/"))
 }
 
 /// The `HOST:PORT` in a `Host` header. The result has no character that is special in HTML.
@@ -79,7 +88,21 @@ fn response(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    /// Behind a load balancer that sent a PROXY header, every API client waited for the handshake's timeout.
+    #[tokio::test]
+    async fn another_text_protocol_is_rejected_without_waiting() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let local = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(local).await.unwrap();
+        client.write_all(b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n\x16\x03\x01").await.unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let outcome = reject(&mut stream, local, Duration::from_secs(60)).await;
+        assert!(matches!(outcome, Err(HandshakeError::NotTls)), "{outcome:?}");
+    }
 
     #[test]
     fn only_a_plain_host_header_reaches_the_page() {
