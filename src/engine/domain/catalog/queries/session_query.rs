@@ -66,6 +66,31 @@ impl SessionFilter {
                 catalog.folder_of(&session.principal).is_some_and(|folder| folders.contains(folder))
             })
     }
+
+    /// The first `size` matches. A search by part of a client ID can end the page earlier.
+    fn collect_page<'a>(
+        &self,
+        candidates: impl Iterator<Item = &'a Arc<Session>>,
+        catalog: &Catalog,
+        size: usize,
+    ) -> Page<Arc<Session>> {
+        let visits_max = if self.client_id_part.is_empty() { usize::MAX } else { SEARCHED_PER_PAGE.get() };
+        let token_after = |id: SessionId| PageToken::new(Timestamp::default(), &id.to_string());
+        let (mut items, mut last_visited) = (Vec::<Arc<Session>>::new(), None);
+        for (visits, session) in candidates.enumerate() {
+            if visits == visits_max {
+                return Page { items, next: last_visited.map(token_after) };
+            }
+            if self.selects(session, catalog) {
+                if items.len() == size {
+                    return Page { next: items.last().map(|last| token_after(last.id)), items };
+                }
+                items.push(Arc::clone(session));
+            }
+            last_visited = Some(session.id);
+        }
+        Page { items, next: None }
+    }
 }
 
 impl Catalog {
@@ -129,7 +154,7 @@ impl Catalog {
         let is_later = |id: SessionId| after.is_none_or(|after| id > after);
         let collect = |ids: Vec<SessionId>| {
             let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
-            self.collect_page(sessions, filter, page.size)
+            filter.collect_page(sessions, self, page.size)
         };
         // The index by owner is not in the order of IDs, so each page sorts all of the owner's sessions. Above this
         // number, a scan of the table fills a page with fewer visits.
@@ -150,33 +175,9 @@ impl Catalog {
                     return Page { items: Vec::new(), next: None };
                 }
                 let sessions = table.range(first, last).filter(|session| is_later(session.id));
-                self.collect_page(sessions, filter, page.size)
+                filter.collect_page(sessions, self, page.size)
             }
         }
-    }
-
-    fn collect_page<'a>(
-        &self,
-        candidates: impl Iterator<Item = &'a Arc<Session>>,
-        filter: &SessionFilter,
-        size: usize,
-    ) -> Page<Arc<Session>> {
-        let visits_max = if filter.client_id_part.is_empty() { usize::MAX } else { SEARCHED_PER_PAGE.get() };
-        let token_after = |id: SessionId| PageToken::new(Timestamp::default(), &id.to_string());
-        let (mut items, mut last_visited) = (Vec::<Arc<Session>>::new(), None);
-        for (visits, session) in candidates.enumerate() {
-            if visits == visits_max {
-                return Page { items, next: last_visited.map(token_after) };
-            }
-            if filter.selects(session, self) {
-                if items.len() == size {
-                    return Page { next: items.last().map(|last| token_after(last.id)), items };
-                }
-                items.push(Arc::clone(session));
-            }
-            last_visited = Some(session.id);
-        }
-        Page { items, next: None }
     }
 
     /// The numbers of registries, devices and brokers that have a connection, not counting live views. Visits every
