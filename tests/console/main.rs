@@ -103,6 +103,11 @@ fn an_uneven_cluster_is_rebalanced() {
 }
 
 #[test]
+fn configs_are_resent_to_a_selection_and_a_child_warns_of_a_rename() {
+    run_standalone("gateways.py", "resend_and_rename");
+}
+
+#[test]
 fn a_list_of_many_pages() {
     run("long_list", node());
 }

@@ -8,7 +8,7 @@ import { download } from './download.js';
 import { rolloutLink } from './rollouts.js';
 
 /** @typedef {import('./device_export.js').Summary} Device */
-/** @typedef {{overwrittenBy?: string[], overtakes?: string[], viaGateway?: boolean}} Warned */
+/** @typedef {{overwrittenBy?: string[], overtakes?: string[], viaGateway?: boolean, configs?: number}} Warned */
 /** @typedef {{kind: string, rollout: string, devices: Device[]}} WarningGroup */
 
 const DEVICES_SHOWN = 20;
@@ -22,8 +22,13 @@ export class BatchWarnings {
    * @param {Device} device
    * @param {Warned} response
    */
-  add(device, { overwrittenBy = [], overtakes = [], viaGateway }) {
-    const byKind = { overwritten: overwrittenBy, overtakes, via_gateway: viaGateway ? [''] : [] };
+  add(device, { overwrittenBy = [], overtakes = [], viaGateway, configs }) {
+    const byKind = {
+      overwritten: overwrittenBy,
+      overtakes,
+      via_gateway: viaGateway ? [''] : [],
+      no_config: Number(configs) === 0 ? [''] : [],
+    };
     for (const [kind, rollouts] of Object.entries(byKind)) {
       for (const rollout of rollouts) {
         // The name of a rollout is unique only within its registry.
