@@ -59,7 +59,8 @@ impl Launch {
             command.arg(format!("--{listener}")).arg(SocketAddr::new(self.host, 0).to_string());
         }
         // Exercise cross-thread delivery even on machines where the default is one thread.
-        command.env("ROOKERY_NODE__CONNECTION_THREADS", "2");
+        let threads = std::env::var("ROOKERY_TEST_CONNECTION_THREADS").unwrap_or_else(|_| "2".to_owned());
+        command.env("ROOKERY_NODE__CONNECTION_THREADS", threads);
         if Latency::asked().is_some() {
             command.envs(Machine::healthy().environment());
         }
