@@ -1,6 +1,6 @@
 """Offers a node several times its memory, in random combinations of workloads that all begin at once.
 
-    python3 tests/load/shapes/pressure.py target/release/rookery --seeds 1..100
+    tests/.venv/bin/python tests/load/shapes/pressure.py target/release/rookery --seeds 1..100
 
 Every run must stay within the memory limit, deliver every QoS 1 and stored message to the clients that keep up, and
 serve another tenant. The exit code is 1 if a seed fails.
@@ -16,6 +16,7 @@ import re
 import resource
 import signal
 import sys
+import time
 from collections.abc import Callable
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness/python"))
@@ -29,6 +30,9 @@ from stage import Stage
 MIB = 1 << 20
 # Half of the default `queue_bytes_max`, so that no client reaches its own limit.
 CLIENT_BYTES_MAX = 8 * MIB
+READ_INTERVAL_S = 0.2
+# Linux grows a buffer to megabytes on loopback. That would hide the backlog, and each read, from the node.
+RECEIVE_BUFFER_BYTES = 64 * 1024
 
 
 @dataclasses.dataclass(frozen=True)
@@ -112,6 +116,16 @@ def pairs(load: Load) -> None:
 WORKLOADS = (broadcast, catch_up, upload, pairs)
 
 
+def start(run: Run, loads: list[Load]) -> None:
+    """Filling all sockets can take seconds. The clients read meanwhile, or the node would find them stalled."""
+    read_at = time.monotonic()
+    for begin in (begin for load in loads for begin in load.starts):
+        begin()
+        if time.monotonic() > read_at + READ_INTERVAL_S:
+            run.pump()
+            read_at = time.monotonic()
+
+
 def finish(run: Run, loads: list[Load]) -> None:
     def await_packets(client: Client, kind: int, count: int) -> None:
         progress = f"of {count} packets {kind:#x} for client {client.client_id}"
@@ -136,17 +150,16 @@ def run_seed(stage: Stage, seed: int, scale: Scale, *, cluster: bool = False) ->
     settings = {"ROOKERY_NODE__CONNECTION_THREADS": str(threads), "ROOKERY_CLUSTER__LEASE_MS": "10000"}
     broker = Rookery(stage, variant, limit_mib=scale.limit_mib, settings=settings)
     workloads = dice.sample(WORKLOADS, dice.choice([2, 3]))
-    with neighbor(broker) as beside, contextlib.closing(Run(broker, variant)) as run:
+    with neighbor(broker) as beside, contextlib.closing(Run(broker, variant, RECEIVE_BUFFER_BYTES)) as run:
         loads = [Load(run, dice, it.__name__, scale, len(workloads)) for it in workloads]
         try:
             for workload, load in zip(workloads, loads):
                 workload(load)
             print(f"seed {seed}: {variant}, {threads} threads,", *loads, flush=True)
-            for start in (start for load in loads for start in load.starts):
-                start()
+            start(run, loads)
             finish(run, loads)
         except ShapeError as error:
-            failures.append(str(error))
+            failures.append(f"{error}; clients paused for up to {run.longest_pass_s:.1f} s")
     peak = peak_mib(broker)
     waits = sum(node.metric("memory_waits_total") for node in broker.servers)
     print(f"  peak {peak:.0f} of {scale.limit_mib} MiB, {waits:.0f} waits, neighbor {beside.longest_s:.1f} s", flush=True)

@@ -15,12 +15,13 @@ from shape_brokers import PASSWORD, USERNAME, Broker, Variant
 from stage import HOST
 
 UNSUBSCRIBE, UNSUBACK = 0xA2, 0xB0
-NO_LOCAL, RETAIN_AS_PUBLISHED = 4, 8
+RETAIN, NO_LOCAL, RETAIN_AS_PUBLISHED = 1, 4, 8
 SESSION_EXPIRY = b"\x11" + (3600).to_bytes(4)
 FILTERS_PER_PACKET, CONCURRENT_LOGINS = 500, 100
 # A run fails if no packet arrives for this long.
 STEP_MAX_S = 60
 SAMPLE_INTERVAL_S = 0.02
+READ_BYTES = 1 << 16
 RETRY_ERRORS = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 # The brokers run on loopback, with certificates that were made for the run.
@@ -39,6 +40,8 @@ class Client:
         self.on_message: Callable[[bytes], None] | None = None
         self.seen, self.is_stalled = collections.Counter[int](), False
         self.socket = raw_mqtt.Connection(HOST, port, STEP_MAX_S).socket
+        if run.receive_buffer_bytes:
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, run.receive_buffer_bytes)
         if run.variant.tls:
             self.socket = TLS.wrap_socket(self.socket)
         self.socket.setblocking(False)
@@ -95,19 +98,32 @@ class Client:
             self.is_blocked = bool(self.output)
             self.run.poll.modify(self.socket, select.EPOLLIN | (select.EPOLLOUT if self.output else 0))
 
+    def receive(self) -> bytes:
+        """TLS returns one record at a time."""
+        received = b""
+        with contextlib.suppress(*RETRY_ERRORS):
+            while len(received) < READ_BYTES:
+                try:
+                    more = self.socket.recv(READ_BYTES)
+                except (ConnectionError, ssl.SSLEOFError):
+                    more = b""
+                if not more and not received:
+                    raise ShapeError(f"client {self.client_id} was disconnected")
+                received += more
+                if not more or not self.run.variant.tls:
+                    break
+        return received
+
     def read(self) -> None:
-        try:
-            received = self.socket.recv(1 << 16)
-        except RETRY_ERRORS:
-            return
-        except (ConnectionError, ssl.SSLEOFError):
-            received = b""
-        if not received:
-            raise ShapeError(f"client {self.client_id} was disconnected")
-        data, start, answers = self.input + received, 0, []
+        data, start, answers, only_counted = self.input + self.receive(), 0, [], 0
         while (bounds := raw_mqtt.body_bounds(data, start)) and bounds[1] <= len(data):
-            answers.append(self.answer(data[start], data[bounds[0] : bounds[1]]))
+            if data[start] & ~RETAIN == PUBLISH and not self.on_message:
+                only_counted += 1
+            else:
+                answers.append(self.answer(data[start], data[bounds[0] : bounds[1]]))
             start = bounds[1]
+        self.run.seen[PUBLISH] += only_counted
+        self.seen[PUBLISH] += only_counted
         self.input = data[start:]
         if joined := b"".join(answers):
             self.send(joined)
@@ -145,19 +161,24 @@ class Client:
 class Run:
     """One shape at one size on one broker."""
 
-    def __init__(self, broker: Broker, variant: Variant) -> None:
+    def __init__(self, broker: Broker, variant: Variant, receive_buffer_bytes: int | None = None) -> None:
         self.broker, self.variant, self.qos = broker, variant, int(variant.persistent)
+        self.receive_buffer_bytes = receive_buffer_bytes
         self.poll, self.opened = select.epoll(), 0
         self.clients: dict[int, Client] = {}
         self.seen, self.awaited = collections.Counter[int](), collections.Counter[int]()
         self.cpu_us, self.peak_mib, self.sampled_at = 0.0, 0.0, 0.0
+        # A client may not have read for this long, because one thread serves them all.
+        self.longest_pass_s = 0.0
 
     def pump(self) -> None:
+        started = time.monotonic()
         for descriptor, event in self.poll.poll(SAMPLE_INTERVAL_S):
             if event & select.EPOLLOUT:
                 self.clients[descriptor].send()
             if event & ~select.EPOLLOUT:
                 self.clients[descriptor].read()
+        self.longest_pass_s = max(self.longest_pass_s, time.monotonic() - started)
         if time.monotonic() > self.sampled_at + SAMPLE_INTERVAL_S:
             self.peak_mib, self.sampled_at = max(self.peak_mib, self.broker.memory_mib()), time.monotonic()
 

@@ -1,7 +1,7 @@
 """Looks for performance cliffs: runs each workload at two sizes, ten times apart, on Rookery and on Mosquitto.
 
-    python3 tests/load/shapes/shapes.py target/release/rookery
-    python3 tests/load/shapes/shapes.py target/release/rookery request fan-out --variants registry+persistent
+    tests/.venv/bin/python tests/load/shapes/shapes.py target/release/rookery
+    tests/.venv/bin/python tests/load/shapes/shapes.py target/release/rookery request fan-out --variants registry+persistent
 
 Prints the brokers' CPU time per result in µs. The exit code is 1 if a row misses a target.
 """
