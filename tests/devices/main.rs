@@ -288,6 +288,8 @@ cases!(registered_certificates {
 cases!(revocation {
     on_every_node_and_in_every_registry,
     clients_that_connect_meanwhile,
+    a_list_that_arrives_in_a_snapshot,
+    a_registered_certificate_whose_signature_cannot_be_verified,
     a_certificate_that_is_known_only_by_its_digest,
     old_lists_and_holds,
     in_a_protected_context,

@@ -1,6 +1,8 @@
 //! Verifies a CA's signature on a parsed certificate or CRL.
 
-use x509_parser::oid_registry::OID_KEY_TYPE_EC_PUBLIC_KEY;
+use x509_parser::oid_registry::{
+    OID_KEY_TYPE_EC_PUBLIC_KEY, OID_NIST_HASH_SHA256, OID_NIST_HASH_SHA384, OID_NIST_HASH_SHA512,
+};
 use x509_parser::prelude::{AlgorithmIdentifier, X509Certificate, X509Error};
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 
@@ -25,7 +27,7 @@ impl SignatureFault {
         let is_ecdsa = matches!(algorithm, Some(SignatureAlgorithm::ECDSA));
         let fits_key = !is_ecdsa || authority.public_key().algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY;
         let is_unsupported = matches!(error, X509Error::SignatureUnsupportedAlgorithm)
-            || algorithm.as_ref().is_some_and(has_unusual_salt);
+            || algorithm.as_ref().is_some_and(has_unusual_parameters);
         if fits_key && is_unsupported { Self::Unsupported } else { Self::Invalid }
     }
 }
@@ -39,8 +41,12 @@ pub(super) fn verify_signature(
     verified.map_err(|error| SignatureFault::of(&error, authority, &certificate.signature_algorithm))
 }
 
-/// RSA-PSS can be verified only if the salt is as long as the hash. Older OpenSSL versions use a longer salt.
-fn has_unusual_salt(algorithm: &SignatureAlgorithm<'_>) -> bool {
+/// RSA-PSS can be verified only if the salt is as long as the hash, and the mask uses that hash too. Older OpenSSL
+/// versions use a longer salt. The library reports other parameters as an invalid signature.
+fn has_unusual_parameters(algorithm: &SignatureAlgorithm<'_>) -> bool {
     let SignatureAlgorithm::RSASSA_PSS(parameters) = algorithm else { return false };
-    ![32, 48, 64].contains(&parameters.salt_length())
+    let (hash, salt_bytes) = (parameters.hash_algorithm_oid(), parameters.salt_length());
+    let usual = [(&OID_NIST_HASH_SHA256, 32), (&OID_NIST_HASH_SHA384, 48), (&OID_NIST_HASH_SHA512, 64)];
+    !(usual.contains(&(hash, salt_bytes))
+        && parameters.mask_gen_algorithm().is_ok_and(|mask| mask.hash == *hash))
 }

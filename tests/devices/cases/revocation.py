@@ -2,10 +2,14 @@
 
 import hashlib
 import ssl
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from certificates import authority, day
 from clients import ACCEPTED, NOT_AUTHORIZED, UNAVAILABLE
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
 from nodes import Node, cluster
 from peers import answered, connect_once
@@ -28,6 +32,8 @@ ADD = ("registry", "authority", "add", *CA, "--admit", "any")
 REVOKE = ("registry", "authority", "revoke", *CA, "--crl-file")
 REVOKE_PATH = f"{AUTHORITIES}/factory:revoke"
 REVOKED = "refused-certificate-revoked"
+# A log entry then has two serial numbers.
+TINY = {"ROOKERY_TEST_THRESHOLDS": "tiny"}
 
 
 def revoke(fleet, crl, *options, token=None):
@@ -43,7 +49,7 @@ def is_connected(client):
 
 
 def on_every_node_and_in_every_registry(stage):
-    nodes = cluster(stage, long_lease=True, settings={"ROOKERY_TEST_THRESHOLDS": "tiny"})
+    nodes = cluster(stage, long_lease=True, settings=TINY)
     fleet, ca = factory(stage, nodes[0])
     stolen, moved, backend, bystander, unused = (ca.issue(it) for it in ("stolen", "moved", "app", "bystander", "new"))
     elsewhere = ("--folder-id", "other")
@@ -96,6 +102,59 @@ def clients_that_connect_meanwhile(stage):
     for client in accepted:
         client.until_ended()
     fleet.until_online()
+
+
+def a_list_that_arrives_in_a_snapshot(stage):
+    """The lease outlasts the node's pause, so nothing but the list closes a connection."""
+    nodes = cluster(stage, settings=TINY | {"ROOKERY_CLUSTER__LEASE_MS": "60000"})
+    leader = nodes[0].json("cluster", "status")["leader"]
+    *others, lagging = sorted(nodes, key=lambda it: it.name != leader)
+    fleet, ca = factory(stage, others[0])
+    bystander = fleet.connect(ca.issue("bystander"), lagging)
+
+    def closes_after_a_snapshot():
+        last = 1000 * next(stage.numbers)
+        client = fleet.connect(ca.issue(f"stolen-{last}", serial_number=last), lagging, version=5)
+        with lagging.paused():
+            # The certificate is in the last of 150 entries, far beyond those that wait in the paused node's socket.
+            revoke(fleet, ca.crl(*range(last - 299, last + 1)))
+            for node in others:
+                node.run("node", "snapshot")
+            # Nothing shows when the leader has purged its log. An attempt that comes too early is repeated.
+            time.sleep(1)
+        same(client.until_ended(), NOT_AUTHORIZED)
+        return "received a snapshot from the leader" in lagging.log.read_text()
+
+    until(closes_after_a_snapshot, "the node installs a snapshot")
+    assert is_connected(bystander)
+
+
+def a_registered_certificate_whose_signature_cannot_be_verified(stage):
+    """With unusual PSS parameters, the certificate counted as another CA's, and silently stayed valid."""
+    key = rsa.generate_private_key(65537, 2048)
+    identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    fleet, ca = Fleet(stage), authority(stage, key=key, extensions=[(identifier, False)])
+    fleet.trust(ca)
+    names_key = [(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), False)]
+
+    def registered(name, extensions, algorithm, mask, salt_length):
+        pss = padding.PSS(padding.MGF1(mask), salt_length)
+        certificate = ca.issue(name, extensions=extensions, algorithm=algorithm, rsa_padding=pss)
+        fleet.node.run("device", "create", name, "--registry", "plant", "--certificate-file", certificate.file)
+        return certificate
+
+    sha_256, sha_384 = hashes.SHA256(), hashes.SHA384()
+    revoked = [
+        registered("usual", [], sha_384, sha_384, 48),
+        registered("long-salt", names_key, sha_256, sha_256, 222),
+        registered("short-salt", names_key, sha_384, sha_384, 32),
+        registered("other-mask", names_key, sha_256, sha_384, 32),
+    ]
+    result = revoke(fleet, ca.crl(*revoked, registered("unidentified", [], sha_384, sha_384, 32)))
+    same(result["affected_devices"], len(revoked))
+    assert "stay valid until you delete them" in result["warnings"][0]
+    for certificate in revoked:
+        check_refused(fleet, certificate, REVOKED)
 
 
 def a_certificate_that_is_known_only_by_its_digest(stage):
