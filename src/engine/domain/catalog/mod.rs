@@ -80,9 +80,9 @@ pub use provisioning::provisioning_table::{
     NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities,
 };
 pub use provisioning::revocation_table::{
-    CrlIssuer, IssuerRevocations, RevocationBatch, RevocationChange, RevocationTable,
+    CrlIssuer, CrlUpload, IssuerRevocations, RevocationBatch, RevocationChange, RevocationPlan,
+    RevocationTable,
 };
-pub use provisioning::revocations::{CrlUpload, RevocationPlan};
 pub use queries::certificate_order::CertificatePosition;
 pub use queries::certificate_query::CertificateFilter;
 pub use queries::device_search::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};

@@ -9,13 +9,17 @@ use imbl::{OrdMap, OrdSet};
 use rookery_thresholds::Threshold;
 
 use crate::domain::authority::Authority;
+use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::fairness::UsageLedger;
 use crate::domain::id::{FolderId, RegistryId};
 use crate::domain::principal::SpaceId;
-use crate::domain::revocation::{IssuedSerial, IssuerHint, RevocationEdit, Revocations};
+use crate::domain::revocation::{
+    DISTRIBUTION_POINTS_MAX, IssuedSerial, IssuerHint, RevocationEdit, RevocationList, Revocations,
+    SERIAL_NUMBERS_MAX,
+};
 
 /// The most edits in one log entry or snapshot record: about a millisecond of work, and at most 90 KiB.
-pub(super) const EDITS_PER_BATCH: Threshold = Threshold::new(2000, 2);
+const EDITS_PER_BATCH: Threshold = Threshold::new(2000, 2);
 
 /// The estimated memory of a revoked serial number, and of a hold or a distribution point.
 const REVOCATION_BYTES: usize = 45;
@@ -51,6 +55,30 @@ pub enum RevocationChange {
     Store(RevocationBatch, Option<Box<Authority>>),
     /// Deletes the revocations of the CA with this key digest.
     Clear([u8; 32]),
+}
+
+/// Verified CRLs to store.
+#[derive(Debug, Clone)]
+pub struct CrlUpload {
+    pub registry: RegistryId,
+    /// The CA that has signed the lists.
+    pub authority: Authority,
+    /// Whether to add the CA to the registry.
+    pub adds_authority: bool,
+    /// The CA's name.
+    pub subject: IssuerHint,
+    pub lists: Vec<RevocationList>,
+    /// See [`Revocations::merged`].
+    pub has_deadline: bool,
+}
+
+/// What a [`CrlUpload`] changes.
+#[derive(Debug, Clone)]
+pub struct RevocationPlan {
+    pub before: Revocations,
+    pub after: Revocations,
+    /// The changes to propose, one after the other. Empty if the lists have nothing new.
+    pub changes: Vec<RevocationChange>,
 }
 
 /// One CA and its revocations.
@@ -128,6 +156,57 @@ impl RevocationTable {
 
     pub(in crate::domain::catalog) fn batches(&self) -> impl Iterator<Item = RevocationBatch> {
         self.by_key.values().flat_map(IssuerRevocations::batches)
+    }
+
+    /// The revision that the next batch for the CA with this key digest must have.
+    pub(super) fn next_revision(&self, key_digest: &[u8; 32]) -> u64 {
+        self.of_key(key_digest).map_or(0, |it| it.revision) + 1
+    }
+
+    /// Splits what is new in an upload into batches. `folder` is that of the upload's registry.
+    pub(super) fn plan(
+        &self,
+        upload: &CrlUpload,
+        folder: FolderId,
+        now_s: i64,
+    ) -> Result<RevocationPlan, Rejection> {
+        let CrlUpload { registry, authority, adds_authority, subject, lists, has_deadline } = upload;
+        let stored = self.of_key(&authority.key_digest);
+        let before = stored.map(|it| it.revocations.clone()).unwrap_or_default();
+        let after = before.merged(lists, *has_deadline, now_s);
+        for (count, max, limit) in [
+            (after.revoked_count() + after.held_count(), SERIAL_NUMBERS_MAX, Limit::RevokedSerialNumbers),
+            (after.distribution_point_count(), DISTRIBUTION_POINTS_MAX, Limit::DistributionPoints),
+        ] {
+            if count > max {
+                return Err(Rejection::TooMany { limit, max: max as u64 });
+            }
+        }
+        let mut subjects = stored.map(|it| it.issuer.subjects.clone()).unwrap_or_default();
+        if !subjects.contains(subject) {
+            subjects.push(*subject);
+        }
+        let issuer = Arc::new(CrlIssuer {
+            key_digest: authority.key_digest,
+            certificate: authority.certificate.certificate_data.text().into_owned().into(),
+            subjects,
+            registry: registry.clone(),
+            folder,
+        });
+        let edits: Vec<_> = after.edits_since(&before).collect();
+        let mut chunks: Vec<_> = edits.chunks(EDITS_PER_BATCH.get()).collect();
+        if chunks.is_empty() && (*adds_authority || stored.is_none_or(|it| it.issuer != issuer)) {
+            chunks.push(&[]);
+        }
+        let first = self.next_revision(&authority.key_digest);
+        let last = first + chunks.len() as u64 - 1;
+        let changes = (first..).zip(chunks).map(|(revision, edits)| {
+            // The CA comes last, so that it never provisions a certificate that the lists revoke.
+            let new_authority = (*adds_authority && revision == last).then(|| Box::new(authority.clone()));
+            let batch = RevocationBatch { issuer: Arc::clone(&issuer), revision, edits: edits.to_vec() };
+            RevocationChange::Store(batch, new_authority)
+        });
+        Ok(RevocationPlan { changes: changes.collect(), before, after })
     }
 
     /// Applies a batch without checking its revision.
