@@ -10,8 +10,12 @@ pub mod queue;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::domain::memory::COPIES_PER_READ;
 
 /// What a measurement allows until the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub struct MemoryBudget {
     /// A charge that takes the credit down to this level requests a measurement.
     measure_at: AtomicI64,
     measurement_due: Notify,
+    /// The rest of the memory that the credit is a fraction of.
+    overdraft_max: AtomicI64,
     held: AtomicU64,
     promised: AtomicU64,
     held_max: AtomicU64,
@@ -44,6 +50,7 @@ impl Default for MemoryBudget {
             credit: AtomicI64::new(i64::MAX),
             measure_at: AtomicI64::new(0),
             measurement_due: Notify::new(),
+            overdraft_max: AtomicI64::new(0),
             held: AtomicU64::new(0),
             promised: AtomicU64::new(0),
             held_max: AtomicU64::new(u64::MAX),
@@ -62,6 +69,7 @@ impl MemoryBudget {
         let credit = signed(allowance.credit_bytes);
         self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
         self.credit.store(credit, Ordering::Relaxed);
+        self.overdraft_max.store(credit.saturating_mul(signed(COPIES_PER_READ - 1)), Ordering::Relaxed);
         self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
         self.room_to_hold.notify_waiters();
     }
@@ -74,6 +82,11 @@ impl MemoryBudget {
     /// The bytes that may still be spent; 0 if the credit is overdrawn.
     pub fn credit(&self) -> usize {
         usize::try_from(self.credit.load(Ordering::Relaxed)).unwrap_or(0)
+    }
+
+    /// Whether work that cannot wait still fits into the measured memory, without the credit's safety margin.
+    pub fn may_overdraw(&self) -> bool {
+        self.credit.load(Ordering::Relaxed) > -self.overdraft_max.load(Ordering::Relaxed)
     }
 
     /// Spends credit, even if there is none left.
@@ -156,9 +169,33 @@ pub struct MemoryPromise {
     bytes: u64,
 }
 
+impl MemoryPromise {
+    /// Ends the promise after `lifetime` at the latest, because its work may wait indefinitely.
+    pub fn expire_after(self, lifetime: Duration) -> ExpiringPromise {
+        let promise = Arc::new(Mutex::new(Some(self)));
+        let expiring = Arc::downgrade(&promise);
+        tokio::spawn(async move {
+            tokio::time::sleep(lifetime).await;
+            drop(expiring.upgrade().and_then(|promise| promise.lock().take()));
+        });
+        ExpiringPromise(promise)
+    }
+}
+
 impl Drop for MemoryPromise {
     fn drop(&mut self) {
         self.budget.promised.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// A [`MemoryPromise`] with a deadline.
+#[derive(Debug)]
+pub struct ExpiringPromise(Arc<Mutex<Option<MemoryPromise>>>);
+
+impl ExpiringPromise {
+    /// The promise, unless it has expired.
+    pub fn redeem(self) -> Option<MemoryPromise> {
+        self.0.lock().take()
     }
 }
 
@@ -186,6 +223,17 @@ mod tests {
             budget.charge(5000);
             assert!(budget.until_measurement_due().now_or_never().is_none());
         }
+    }
+
+    /// A queue that was emptied while its page waited for credit kept the promise until its next message.
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_promise_withholds_no_credit() {
+        let budget = budget(0, 1);
+        let [short, long] = [1, 3].map(|it| budget.promise(100).expire_after(Duration::from_secs(it)));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(budget.promised_bytes(), 100);
+        assert!(short.redeem().is_none() && long.redeem().is_some());
+        assert_eq!(budget.promised_bytes(), 0);
     }
 
     #[test]

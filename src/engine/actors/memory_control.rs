@@ -69,9 +69,11 @@ impl NodeCensus {
             measure_after_bytes: (credit_bytes / 2).max(memory.unmeasured_bytes_min()).min(recount_bytes),
             held_bytes_max: memory.held_bytes_max(),
         });
-        let are_outboxes_full = outbox_bytes > outboxes_bytes_max;
-        let mut verdicts: Vec<_> =
-            shards.iter().map(|_| MemoryVerdict { are_outboxes_full, shed: Vec::new() }).collect();
+        let (is_credit_withheld, are_outboxes_full) = (credit_bytes == 0, outbox_bytes > outboxes_bytes_max);
+        let mut verdicts: Vec<_> = shards
+            .iter()
+            .map(|_| MemoryVerdict { is_credit_withheld, are_outboxes_full, shed: Vec::new() })
+            .collect();
         let holdings = self.0.into_iter().enumerate().flat_map(|(shard, census)| {
             census.unwrap_or_default().holdings.into_iter().map(move |(target, it)| ((shard, target), it))
         });

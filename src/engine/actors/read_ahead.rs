@@ -17,6 +17,8 @@ const NODE_BYTES_MAX: usize = 64 << 20;
 const SPACE_BYTES_MAX: usize = NODE_BYTES_MAX / 4 * 3;
 /// The limit of one connection while memory is scarce: one full read, and 64 KiB in which to find acknowledgements.
 const SCARCE_CONNECTION_BYTES_MAX: usize = 192 * 1024;
+/// What a paused connection may read even if the limits are reached, to find its PINGREQs and acknowledgements.
+const GUARANTEED_BYTES: usize = 8 * 1024;
 /// What a packet counts in addition to its size, for its proposal or its entry among the remainder's topics.
 const PACKET_OVERHEAD_BYTES: usize = 64;
 
@@ -104,6 +106,8 @@ pub struct ReadAhead {
     chunk_bytes: usize,
     /// The bytes of the chunks and of the link's `tail`, as the pool knows them.
     counted_bytes: usize,
+    /// Up to this many counted bytes, the pool's limits do not apply.
+    guaranteed_bytes: usize,
     /// Set once nothing more may be read: after DISCONNECT, the end of the stream, or a malformed or oversized packet.
     pub is_stopped: bool,
     /// Why the stream has ended, if it has.
@@ -118,13 +122,15 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    pub fn new(pool: Arc<ReadAheadPool>, space: SpaceId) -> Self {
+    /// `buffered_bytes` are what the connection has read before its pause.
+    pub fn new(pool: Arc<ReadAheadPool>, space: SpaceId, buffered_bytes: usize) -> Self {
         Self {
             pool,
             space,
             chunks: VecDeque::new(),
             chunk_bytes: 0,
             counted_bytes: 0,
+            guaranteed_bytes: buffered_bytes + GUARANTEED_BYTES,
             is_stopped: false,
             end: None,
             remainder: None,
@@ -136,7 +142,11 @@ impl ReadAhead {
 
     /// How many more bytes the connection may read.
     pub fn room(&self, is_short_of_memory: bool) -> usize {
-        if self.is_stopped { 0 } else { self.pool.room(&self.space, self.counted_bytes, is_short_of_memory) }
+        if self.is_stopped {
+            return 0;
+        }
+        let guaranteed = self.guaranteed_bytes.saturating_sub(self.counted_bytes);
+        self.pool.room(&self.space, self.counted_bytes, is_short_of_memory).max(guaranteed)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -198,7 +208,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     fn reader(pool: &Arc<ReadAheadPool>, space: &str, bytes: usize) -> ReadAhead {
-        let mut reader = ReadAhead::new(Arc::clone(pool), SpaceId::Broker(BrokerId::new(space)));
+        let mut reader = ReadAhead::new(Arc::clone(pool), SpaceId::Broker(BrokerId::new(space)), 0);
         reader.recount(bytes);
         reader
     }
@@ -212,6 +222,16 @@ mod tests {
         assert_eq!((first.room(false), second.room(false)), (0, 20 * MIB));
         drop(first);
         assert_eq!((second.room(false), pool.bytes()), (44 * MIB, 4 * MIB));
+    }
+
+    /// Bulk publishers filled the pool, so the PINGREQs of other paused clients stayed unread.
+    #[test]
+    fn a_full_pool_leaves_room_for_the_packets_behind_a_paused_message() {
+        let pool = Arc::default();
+        let bulk = reader(&pool, "a", SPACE_BYTES_MAX);
+        let mut light = ReadAhead::new(pool, bulk.space.clone(), 200_000);
+        light.recount(200_100);
+        assert_eq!((bulk.room(false), light.room(true)), (0, GUARANTEED_BYTES - 100));
     }
 
     #[test]

@@ -8,7 +8,7 @@ const BACKPRESSURE_PERCENT: u64 = 75;
 const DATA_PERCENT: u64 = 85;
 /// From this usage on, the node accepts no new connections or subscriptions.
 const SESSIONS_PERCENT: u64 = 92;
-/// From this usage on, small and slow clients can be shed too. Holds run out as the usage approaches this.
+/// From this usage on, small and slow clients can be shed too. Holds shrink as the usage approaches this.
 const NEARLY_FULL_PERCENT: u64 = 90;
 /// From this usage on, no stored message may grow.
 const CRITICAL_PERCENT: u64 = 95;
@@ -24,6 +24,8 @@ pub const CONNECTION_BYTES: u64 = 16 * 1024;
 pub const LARGE_PACKET_BYTES: usize = 8 * 1024;
 /// Work up to this cost needs no credit. It fits into [`CONNECTION_BYTES`] beside an idle connection.
 pub const SMALL_WORK_BYTES: usize = 10 * 1024;
+/// Without credit, a connection is not read while more than this of its publishes is unfinished.
+pub const SMALL_UNFINISHED_BYTES: usize = SMALL_WORK_BYTES / 2;
 /// What one delivery costs in addition to its copied bytes.
 pub const DELIVERY_BYTES: usize = 128;
 /// The kernel accepts no more data for a client once this much is unsent (`TCP_NOTSENT_LOWAT`).
@@ -105,11 +107,16 @@ impl MemoryUse {
         self.limit_bytes.saturating_sub(self.used_bytes)
     }
 
+    /// How much work may be under way, however full the node is.
+    fn work_bytes_min(self) -> u64 {
+        self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2)
+    }
+
     /// How many bytes of work may start until the next measurement. Work may really take four times its estimate.
     pub fn credit_bytes(self, work: PendingWork) -> u64 {
         let room = self.room_for_buffers().saturating_sub(work.held_bytes);
-        let minimum = self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2);
-        let left_of_minimum = work.draining_bytes.map_or(0, |bytes| minimum.saturating_sub(bytes));
+        let left_of_minimum =
+            work.draining_bytes.map_or(0, |bytes| self.work_bytes_min().saturating_sub(bytes));
         room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
     }
 
@@ -131,13 +138,13 @@ impl MemoryUse {
     /// The total that paused publishers may be read ahead; `None` while memory sets no limit.
     pub fn scarce_read_ahead_bytes(self) -> Option<u64> {
         let is_scarce = self.used_bytes >= self.percent_of_limit(READ_AHEAD_PERCENT);
-        let bytes_max = self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2) / 2;
-        is_scarce.then(|| bytes_max.max(self.unmeasured_bytes_min()))
+        is_scarce.then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
     }
 
     /// How much memory password hashes, API calls and other short work may hold together.
     pub fn held_bytes_max(self) -> u64 {
-        self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes) / COPIES_PER_READ
+        let room = self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes);
+        room.max(self.work_bytes_min()) / COPIES_PER_READ
     }
 
     /// How many persistent sessions may be connected although the node accepts no new connections.

@@ -34,7 +34,7 @@ impl BacklogLimit {
 pub struct ConnectionMemory {
     /// Messages that the client has not read or acknowledged.
     pub output_bytes: u64,
-    /// Whether the client has stopped reading or acknowledging.
+    /// Whether the client has stopped reading or acknowledging, or falls behind although publishers wait.
     pub is_stalled: bool,
     /// The beginning of a packet that the client fails to complete. Other input never counts, because the node chose
     /// to read it.

@@ -6,7 +6,7 @@ import sys
 from nodes import Node
 from raw_client import RawClient
 from raw_mqtt import DISCONNECT, PINGREQ, PINGRESP, PUBACK, SUBACK, packet, subscribe
-from stage import same, until
+from stage import PATIENCE_S, same, until
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "load/shapes"))
 
@@ -49,8 +49,8 @@ class FilledNode(Node):
         return RawClient.connected(self, "lab", client_id, password=PASSWORD, **options)
 
 
-def burst(publisher, count, qos=0):
-    return [publisher.message(it + 1, "all", str(it).ljust(2000).encode(), qos=qos) for it in range(count)]
+def burst(publisher, count, retain=False):
+    return [publisher.message(0, "all", str(it).ljust(2000).encode(), qos=0, retain=retain) for it in range(count)]
 
 
 def numbers(count):
@@ -97,6 +97,17 @@ def waiting_publisher_pings_leaves_and_returns(stage):
     node.write_usage(10)
     node.client("returning", is_kept=True).publish("all", ["back"])
     same(displays[0].take(40), [*numbers(40)[1:], "back"])
+
+    # A stop or a takeover dropped stored messages without credit. Even a full node stores these, which do not grow.
+    backend = node.client()
+    backend.publish("all", ["old"], retain=True, size=2000)
+    node.exhaust(other)
+    backend.send(*burst(backend, 40, retain=True), packet(DISCONNECT))
+    same(displays[0].take(2), ["old", "0"])
+    node.process.terminate()
+    same(node.process.wait(PATIENCE_S), 0)
+    node.write_usage(10)
+    same(node.up().client().subscribe("all").take(1), ["39"])
 
 
 def states_and_queues_wait_but_are_complete(stage):

@@ -132,10 +132,10 @@ impl LiveSession {
             Err(refusal) => return self.refuse(environment, shard, slot, packet, refusal.into()),
         };
         let cost = fan_out_bytes(&route, packet);
-        if cost > SMALL_WORK_BYTES && !self.has_credit_for(shard, slot, cost) {
+        let mut is_stored = route.may_be_logged(packet.retain);
+        if cost > SMALL_WORK_BYTES && !self.has_credit_for(shard, slot, cost, is_stored) {
             return Flow::Later(PauseReason::Memory);
         }
-        let mut is_stored = route.may_be_logged(packet.retain);
         if is_stored && route.mailbox.is_some() {
             match self.publish_to_mailbox(environment, shard, slot, &route, packet) {
                 Some(flow) => return flow,
@@ -194,17 +194,15 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Whether a message with many subscribers may be sent now. If not, the connection is resumed when it may.
+    /// Whether a message with many subscribers may be sent now. If not, the connection is resumed when it may, unless
+    /// it is closing. A closing connection still proposes all stored messages, whose copies are made later.
     #[inline(never)]
-    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize) -> bool {
-        if !self.logged.is_forgotten() {
-            return shard.may_spend(slot.into(), ConnectionWork::Publish, cost);
+    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize, is_stored: bool) -> bool {
+        if self.logged.is_forgotten() {
+            is_stored || flusher::may_spend_at_close(shard)
+        } else {
+            shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
         }
-        // The connection is closing, and cannot wait for the next turn.
-        if shard.is_turn_spent() {
-            flusher::write_early(shard);
-        }
-        !shard.is_short_of_memory()
     }
 
     /// The fast path of [`Self::publish`], for a run of QoS 0 packets to the client's previous topic that need no

@@ -30,7 +30,8 @@ impl ConnectionActor {
         let Phase::Live(session) = &self.phase else { return };
         if self.link.should_read_ahead() && !self.link.is_reading_ahead() {
             let pool = Arc::clone(&self.environment.read_ahead);
-            *self.link.ahead.borrow_mut() = Some(Box::new(ReadAhead::new(pool, session.space.id.clone())));
+            let ahead = ReadAhead::new(pool, session.space.id.clone(), self.link.tail.borrow().len());
+            *self.link.ahead.borrow_mut() = Some(Box::new(ahead));
             self.read_ahead(&[], context);
         }
     }

@@ -7,15 +7,25 @@ use super::state::ShardState;
 use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::domain::memory::{COPIES_PER_READ, UNSENT_BYTES_MAX};
+use crate::domain::memory::{COPIES_PER_READ, SMALL_UNFINISHED_BYTES, UNSENT_BYTES_MAX};
 use crate::domain::shedding::{ConnectionMemory, SMALL_BACKLOG_BYTES};
 
 /// A connection with a large backlog is overdue after this many ticks without progress.
 pub(super) const BACKLOG_TICKS_MAX: u32 = 6;
 /// The same for a small backlog, which may be on a slow link, and for completing a large packet.
 pub(super) const PACKET_TICKS_MAX: u32 = 20;
+/// Backlogs may still grow for this many ticks after the credit has run out, by the messages that were under way.
+pub(super) const SETTLING_TICKS: u32 = 4;
 /// The estimated data in a socket that is not writable. The kernel fills its last segment beyond the limit.
 const BLOCKED_SOCKET_BYTES: usize = UNSENT_BYTES_MAX as usize * 3 / 2;
+
+/// When a census takes place.
+#[derive(Clone, Copy)]
+struct CensusTime {
+    tick: u32,
+    /// For how long measurements have granted no credit, if the last one has not.
+    ticks_without_credit: Option<u32>,
+}
 
 /// Whether the client has kept a large packet incomplete for too long. The time restarts while the server is not
 /// reading.
@@ -32,22 +42,51 @@ fn check_packet_overdue(link: &Link, tick: u32) -> bool {
     is_overdue
 }
 
-/// For how many ticks the client has neither read nor acknowledged. Unless its socket is unwritable, the time restarts
-/// while the server is the one that waits.
-fn check_stalled_ticks(holder: &mut Holder, outbox: &Outbox, link: &Link, tick: u32) -> u32 {
-    let is_blocked = link.write_blocked.get();
-    let awaited = outbox.acknowledgements.as_ref().and_then(|state| state.window.first_in_flight());
-    let progress = awaited.filter(|_| !is_blocked).map_or(outbox.meters.sent.bytes, u64::from);
-    let is_excused = !is_blocked && (link.is_held_up() || link.is_waiting_for(ConnectionWork::Write));
-    if holder.progress.replace(progress) != Some(progress) || is_excused {
-        holder.progress_tick = tick;
+/// Whether the server is the reason why a connection's output does not advance. An unwritable socket rules that out.
+fn is_output_held_up(link: &Link) -> bool {
+    !link.write_blocked.get() && (link.is_held_up() || link.is_waiting_for(ConnectionWork::Write))
+}
+
+impl Holder {
+    /// For how many ticks the client has neither read nor acknowledged.
+    fn check_stalled_ticks(&mut self, outbox: &Outbox, link: &Link, tick: u32) -> u32 {
+        let awaited = outbox.acknowledgements.as_ref().and_then(|state| state.window.first_in_flight());
+        let progress =
+            awaited.filter(|_| !link.write_blocked.get()).map_or(outbox.meters.sent.bytes, u64::from);
+        self.output.check_unchanged_ticks(progress, is_output_held_up(link), tick)
     }
-    tick.wrapping_sub(holder.progress_tick)
+
+    /// Whether a large backlog fails to shrink although the node has no credit. Messages that do not wait refill such
+    /// a backlog, so it would withhold the credit from all other clients permanently.
+    fn check_falls_behind(&mut self, outbox: &Outbox, link: &Link, is_large: bool, time: CensusTime) -> bool {
+        let has_settled = time.ticks_without_credit.is_some_and(|ticks| ticks >= SETTLING_TICKS);
+        let is_excused = !has_settled || !is_large || is_output_held_up(link);
+        let smallest =
+            self.backlog.value.filter(|_| !is_excused).unwrap_or(u64::MAX).min(outbox.bytes() as u64);
+        self.backlog.check_unchanged_ticks(smallest, is_excused, time.tick) >= BACKLOG_TICKS_MAX
+    }
+
+    /// Whether the client's publishes wait for something that has stopped, such as a partition, and cannot grow much
+    /// meanwhile. Without credit, this stops reading such a client.
+    fn check_input_stuck(&mut self, outbox: &Outbox, link: &Link, time: CensusTime) -> bool {
+        let unfinished = outbox.acknowledgements.as_ref().filter(|state| state.unfinished_bytes > 0);
+        let progress = unfinished.map_or(outbox.meters.received.bytes, |state| state.first_pending.into());
+        let is_excused = unfinished.is_none() && !link.is_paused();
+        if self.input.check_unchanged_ticks(progress, is_excused, time.tick) < BACKLOG_TICKS_MAX {
+            return false;
+        }
+        let is_small = unfinished.is_none_or(|state| state.unfinished_bytes <= SMALL_UNFINISHED_BYTES);
+        if !is_small && time.ticks_without_credit.is_some() {
+            link.read_again_at.set(Some(0));
+        }
+        is_small || link.is_held_up()
+    }
 }
 
 impl ShardCensus {
     /// Returns false if the connection holds nothing.
-    fn add(&mut self, holder: &mut Holder, outbox: &mut Outbox, link: &Link, tick: u32) -> bool {
+    fn add(&mut self, holder: &mut Holder, outbox: &mut Outbox, link: &Link, time: CensusTime) -> bool {
+        let tick = time.tick;
         let unfinished = outbox.acknowledgements.as_mut().map_or(0, |state| {
             state.window.shrink_if_large();
             state.unfinished_bytes
@@ -58,8 +97,10 @@ impl ShardCensus {
         let input_bytes = link.tail.try_borrow().map_or(0, |tail| tail.len()) as u64;
 
         let ticks_max = if output_bytes > SMALL_BACKLOG_BYTES { BACKLOG_TICKS_MAX } else { PACKET_TICKS_MAX };
-        let is_stalled =
-            sending_and_socket > 0 && check_stalled_ticks(holder, outbox, link, tick) >= ticks_max;
+        let falls_behind =
+            holder.check_falls_behind(outbox, link, sending as u64 > SMALL_BACKLOG_BYTES, time);
+        let is_stalled = falls_behind
+            || sending_and_socket > 0 && holder.check_stalled_ticks(outbox, link, tick) >= ticks_max;
         let is_packet_overdue = check_packet_overdue(link, tick);
 
         // What only more credit can free must not count, or it would keep that credit from ever coming.
@@ -69,10 +110,11 @@ impl ShardCensus {
             self.draining_bytes += sending_and_socket as u64;
         }
         let is_receiving = link.is_paused() || tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
-        if is_receiving && !is_packet_overdue && !waits_to_read {
-            self.draining_bytes += input_bytes;
+        if !holder.check_input_stuck(outbox, link, time) {
+            let is_advancing = is_receiving && !is_packet_overdue && !waits_to_read;
+            self.draining_bytes +=
+                unfinished as u64 * COPIES_PER_READ + if is_advancing { input_bytes } else { 0 };
         }
-        self.draining_bytes += unfinished as u64 * COPIES_PER_READ;
         self.outbox_bytes += (sending + held) as u64;
 
         let overdue_input_bytes = if is_packet_overdue { input_bytes } else { 0 };
@@ -88,8 +130,7 @@ impl ShardState {
     pub fn list_holder(&mut self, index: u32) {
         let outbox = &mut self.outboxes[index as usize];
         if !std::mem::replace(&mut outbox.is_listed, true) {
-            let target = LocalSlot { index, generation: outbox.generation };
-            self.holders.push(Holder { target, progress: None, progress_tick: 0 });
+            self.holders.push(Holder::new(LocalSlot { index, generation: outbox.generation }));
         }
     }
 
@@ -97,11 +138,13 @@ impl ShardState {
     #[cold]
     pub(super) fn take_census(&mut self) -> ShardCensus {
         let (mut census, tick) = (ShardCensus::default(), self.tick());
+        let ticks_without_credit = self.credit.withheld_since_tick.map(|since| tick.wrapping_sub(since));
+        let time = CensusTime { tick, ticks_without_credit };
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain_mut(|holder| {
             let Some(outbox) = self.get(holder.target) else { return false };
             let link = outbox.link.clone().filter(|link| !link.is_closing());
-            outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, tick));
+            outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, time));
             outbox.is_listed
         });
         self.holders = holders;
@@ -114,7 +157,7 @@ impl ShardState {
 
     #[cold]
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
-        self.renew_credit();
+        self.renew_credit(verdict.is_credit_withheld);
         self.set_outboxes_full(verdict.are_outboxes_full);
         for (target, reason) in verdict.shed {
             if let CloseReason::SlowSubscriber(limit) = reason {

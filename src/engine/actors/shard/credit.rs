@@ -150,13 +150,15 @@ impl ShardState {
     }
 
     /// Voids the borrowed credit, because a new measurement includes everything that was spent.
-    pub(super) fn renew_credit(&mut self) {
+    pub(super) fn renew_credit(&mut self, is_credit_withheld: bool) {
+        let since_tick = self.credit.withheld_since_tick.unwrap_or(self.tick());
+        self.credit.withheld_since_tick = is_credit_withheld.then_some(since_tick);
         self.credit.borrowed = 0;
         self.credit.turn_bytes_max = self.handle().budget.credit().clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
     }
 
     /// Whether the turn has spent so much that its output should be written first.
-    pub fn is_turn_spent(&self) -> bool {
+    pub(super) fn is_turn_spent(&self) -> bool {
         self.credit.turn_bytes >= self.credit.turn_bytes_max
     }
 

@@ -170,7 +170,7 @@ pub(super) fn turn(shard: &mut ShardState) -> bool {
 
 /// Writes in the middle of a turn that has spent its credit, but cannot stop.
 #[cold]
-pub fn write_early(shard: &mut ShardState) {
+fn write_early(shard: &mut ShardState) {
     // Only the flusher may clear `congested`, because it also wakes the connections.
     if !shard.congested() {
         shard.hand_over();
@@ -178,6 +178,19 @@ pub fn write_early(shard: &mut ShardState) {
     write_dirty(shard);
     shard.credit.turn_bytes = 0;
     shard.wake_flusher();
+}
+
+/// Whether a closing connection, which cannot wait for the next turn, may start work that needs credit. Does the
+/// flusher's job in between, so that the output is written and measurements keep renewing the budget.
+#[cold]
+pub fn may_spend_at_close(shard: &mut ShardState) -> bool {
+    if shard.is_turn_spent() {
+        write_early(shard);
+    }
+    for control in shard.handle().take_urgent() {
+        apply_guarded(shard, control);
+    }
+    shard.handle().budget.may_overdraw()
 }
 
 #[inline(always)]

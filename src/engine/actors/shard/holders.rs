@@ -8,10 +8,36 @@ use crate::domain::shedding::ConnectionMemory;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Holder {
     pub target: LocalSlot,
-    /// A number that changes when the client reads or acknowledges, as of the last census.
-    pub progress: Option<u64>,
-    /// The tick at which a census last saw `progress` change.
-    pub progress_tick: u32,
+    /// Changes when the client reads or acknowledges.
+    pub output: ProgressWatch,
+    /// The smallest backlog since the node has run out of credit.
+    pub backlog: ProgressWatch,
+    /// Changes when the node finishes the client's publishes.
+    pub input: ProgressWatch,
+}
+
+impl Holder {
+    pub(super) fn new(target: LocalSlot) -> Self {
+        let unseen = ProgressWatch::default();
+        Self { target, output: unseen, backlog: unseen, input: unseen }
+    }
+}
+
+/// A number that changes with a connection's progress, as of the last census.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ProgressWatch {
+    pub value: Option<u64>,
+    changed_tick: u32,
+}
+
+impl ProgressWatch {
+    /// Notes the current value, and returns for how many ticks it has not changed. An excuse restarts that time.
+    pub(super) fn check_unchanged_ticks(&mut self, value: u64, is_excused: bool, tick: u32) -> u32 {
+        if self.value.replace(value) != Some(value) || is_excused {
+            self.changed_tick = tick;
+        }
+        tick.wrapping_sub(self.changed_tick)
+    }
 }
 
 /// What the connections of one shard hold. A shared payload is divided among its receivers.
@@ -30,6 +56,8 @@ pub struct ShardCensus {
 /// What a shard must do after a measurement.
 #[derive(Debug, Default)]
 pub struct MemoryVerdict {
+    /// Whether the measurement has granted no credit at all.
+    pub is_credit_withheld: bool,
     /// Whether all outboxes together exceed `limits.outboxes_bytes_max`.
     pub are_outboxes_full: bool,
     /// The connections to close.

@@ -4,10 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use tokio::io::AsyncReadExt as _;
 
-use super::census::{BACKLOG_TICKS_MAX, PACKET_TICKS_MAX};
+use super::census::{BACKLOG_TICKS_MAX, PACKET_TICKS_MAX, SETTLING_TICKS};
 use super::delivery::Room;
-use super::flusher::{drain_inbox, turn};
+use super::flusher::{drain_inbox, may_spend_at_close, turn};
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
 use super::inbox::ShardBatch;
 use super::link::Link;
@@ -206,6 +207,66 @@ async fn unfinished_publishes_and_promises_count_against_the_credit() {
     node.shard.list_holder(publisher[0].0.index);
     node.measure(80).await;
     assert_eq!((budget.credit(), node.readable(&publisher[0])), (0, None));
+}
+
+/// Publishes that waited for a hanging partition withheld the credit from all tenants.
+#[tokio::test]
+async fn stuck_publishes_stop_only_their_own_connection() {
+    for (is_stuck, credit) in [(true, 750_000), (false, 0)] {
+        let mut node = SmallNode::new();
+        let publisher = node.clients(1).remove(0);
+        node.shard.get(publisher.0).unwrap().acknowledgements().unfinished_bytes = 750_000;
+        node.shard.list_holder(publisher.0.index);
+        node.measure(80).await;
+        node.pass_ticks(BACKLOG_TICKS_MAX);
+        node.shard.get(publisher.0).unwrap().acknowledgements().first_pending += u32::from(!is_stuck);
+        node.measure(80).await;
+        assert_eq!((node.shard.handle().budget.credit(), publisher.1.is_held_up()), (credit, is_stuck));
+    }
+}
+
+/// Small messages refilled one slow subscriber's backlog, which withheld the credit from all tenants permanently.
+#[tokio::test]
+async fn a_slow_subscriber_is_shed_only_if_its_backlog_does_not_shrink_without_credit() {
+    let mut node = SmallNode::new();
+    let subscribers = node.clients(2);
+    subscribers.chunks(1).for_each(|subscriber| node.broadcast(subscriber, 4_000_000));
+    for _ in 0..SETTLING_TICKS + BACKLOG_TICKS_MAX {
+        assert!(subscribers.iter().all(|(_, link)| !link.is_closing()));
+        node.broadcast(&subscribers[..1], 1000);
+        node.turn();
+        for (peer, (target, _)) in node.peers.iter_mut().zip(&subscribers) {
+            peer.read_exact(&mut [0; 64]).await.unwrap();
+            node.shard.mark_dirty(target.index);
+        }
+        node.measure(80).await;
+        node.pass_ticks(1);
+    }
+    let closed = subscribers.iter().map(|(_, link)| link.take_close()).collect::<Vec<_>>();
+    assert_eq!(closed, [Some(CloseReason::SlowSubscriber(BacklogLimit::Memory)), None]);
+}
+
+/// A takeover dropped the end of a burst on a node with free memory, because no measurement could renew the credit.
+#[tokio::test]
+async fn a_closing_connection_overdraws_and_answers_the_census() {
+    let mut node = SmallNode::new();
+    node.measure(35).await;
+    node.shard.charge(39_000_000);
+    assert!(node.shard.is_short_of_memory() && may_spend_at_close(&mut node.shard));
+    node.shard.charge(1_000_000);
+    let shards = node.shard.shards().clone();
+    let mut census = Box::pin(NodeCensus::take(&shards));
+    assert!((&mut census).now_or_never().is_none());
+    assert!(!may_spend_at_close(&mut node.shard));
+    assert!(census.now_or_never().is_some());
+}
+
+/// A large machine ran one password check, listing and expression at a time, although gigabytes were free.
+#[test]
+fn holds_keep_a_minimum_on_a_node_that_its_catalog_has_filled() {
+    let held_max =
+        |percent: u64| MemoryUse { used_bytes: percent * 1000, limit_bytes: 100_000 }.held_bytes_max();
+    assert_eq!([50, 91, 96, 100].map(held_max), [10_000, 750, 500, 0]);
 }
 
 #[tokio::test]

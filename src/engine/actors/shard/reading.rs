@@ -9,7 +9,7 @@ use super::link::{LargePacket, Link};
 use super::state::ShardState;
 use super::waiters::CreditWaiter;
 use crate::actors::address::slot::LocalSlot;
-use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_WORK_BYTES};
+use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_UNFINISHED_BYTES};
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
 /// The bytes that are still to be read, if an established connection has buffered the beginning of a large packet.
@@ -37,7 +37,7 @@ impl ShardState {
         }
         let Some(missing) = missing_bytes(link) else {
             let state = self.get(target).and_then(|outbox| outbox.acknowledgements.as_ref());
-            if state.is_some_and(|state| state.unfinished_bytes > SMALL_WORK_BYTES / 2) {
+            if state.is_some_and(|state| state.unfinished_bytes > SMALL_UNFINISHED_BYTES) {
                 link.read_again_at.set(Some(0));
                 return None;
             }

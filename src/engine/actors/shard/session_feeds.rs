@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rookery_thresholds::Threshold;
 
@@ -18,7 +19,7 @@ use super::pause::PauseReason;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::budget::MemoryPromise;
+use crate::budget::{ExpiringPromise, MemoryPromise};
 use crate::clock;
 use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::queue::QueueAddress;
@@ -36,6 +37,9 @@ use crate::store::queues::{Fetch, FetchKind};
 /// A cancellation is resent to each new leader until this many have followed it. If one is lost, the device's next
 /// connection may wait a second for its messages.
 const CANCELLATIONS_MAX: Threshold = Threshold::new(8192, 16);
+
+/// How long credit is kept for a dropped page. Its queue may have been emptied since, or its partition may hang.
+const PAGE_PROMISE_LIFETIME: Duration = Duration::from_secs(5);
 
 const NANOSECONDS_PER_US: u64 = 1000;
 
@@ -148,6 +152,7 @@ impl SessionFeeds<'_> {
         let fetch = Fetch { queue: fed.address.queue, connection: fed.connection, from, bytes_max, kind };
         let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
         let has_first_page = fed.has_first_page.clone();
+        let promise = promise.map(|it| it.expire_after(PAGE_PROMISE_LIFETIME));
         fed.request = Some(queues.fetch(fed.address.partition, fetch, move |page| {
             if has_first_page.is_some_and(|it| it.swap(true, Ordering::Relaxed)) {
                 return;
@@ -155,7 +160,7 @@ impl SessionFeeds<'_> {
             let Some(page) = page else {
                 return handle.control(Control::Close(target, CloseReason::Internal));
             };
-            let bytes = page.bytes();
+            let (bytes, promise) = (page.bytes(), promise.and_then(ExpiringPromise::redeem));
             if promise.is_none() && bytes > SMALL_WORK_BYTES && handle.budget.credit() == 0 {
                 return handle.control(Control::PageDropped(target, bytes));
             }

@@ -92,11 +92,19 @@ pub(super) struct ShardCredit {
     pub turn_bytes: usize,
     /// Less than [`TURN_BYTES_MAX`] if the last measurement has allowed less.
     pub turn_bytes_max: usize,
+    /// Set while consecutive measurements grant no credit at all.
+    pub withheld_since_tick: Option<u32>,
     pub waiters: CreditQueue,
 }
 
 impl Default for ShardCredit {
     fn default() -> Self {
-        Self { borrowed: 0, turn_bytes: 0, turn_bytes_max: TURN_BYTES_MAX, waiters: CreditQueue::default() }
+        Self {
+            borrowed: 0,
+            turn_bytes: 0,
+            turn_bytes_max: TURN_BYTES_MAX,
+            withheld_since_tick: None,
+            waiters: CreditQueue::default(),
+        }
     }
 }
