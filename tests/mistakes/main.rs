@@ -23,7 +23,13 @@ cases!(scripts {
     read_only_share
 });
 
-cases!(single_node { quota_record, held_format, recovered_partitions, deleted_certificate_in_use });
+cases!(single_node {
+    quota_record,
+    held_format,
+    recovered_partitions,
+    interrupted_starts,
+    deleted_certificate_in_use
+});
 
 cases!(members {
     copied_name,

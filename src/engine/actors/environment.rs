@@ -94,6 +94,7 @@ impl Foundation {
             effects: Arc::clone(effects),
             queues: self.queue_signals.clone(),
             topics,
+            is_replaying: false.into(),
         }
     }
 

@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
@@ -67,6 +68,8 @@ pub struct Observer {
     pub queues: QueueSignals,
     /// The options for resolving topics.
     pub topics: TopicOptions,
+    /// Whether the node is replaying its log at startup, when there is no connection to deliver to.
+    pub is_replaying: AtomicBool,
 }
 
 impl ApplyObserver for Observer {
@@ -176,6 +179,10 @@ impl ApplyObserver for Observer {
         }
     }
 
+    fn set_replaying(&self, is_replaying: bool) {
+        self.is_replaying.store(is_replaying, Ordering::Release);
+    }
+
     fn emptied(&self) {
         self.spaces.all().iter().for_each(|space| space.replace(std::iter::empty()));
     }
@@ -220,6 +227,10 @@ impl Observer {
         (topic, is_stored): (&CanonicalTopic, bool),
         message: &OutgoingMessage<'_>,
     ) {
+        // Like the items of a snapshot's spool, replayed ones do not pace the publishers that connect later.
+        if self.is_replaying.load(Ordering::Acquire) {
+            return;
+        }
         let Some(space) = self.spaces.find(space) else { return };
         let is_queued = is_stored || message.qos != QoS::AtMostOnce;
         let (route, queues) = lookup::matching_here(&space, topic, is_queued, catalog);

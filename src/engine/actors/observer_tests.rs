@@ -8,6 +8,38 @@ use crate::domain::sleeping_fleet::{self, BROADCAST, NODE, broadcast_topic};
 use crate::domain::subscription::Subscriptions;
 use crate::domain::visits;
 
+fn observer(system: &actix_rt::SystemRunner) -> Observer {
+    let own_node = OwnNode::default();
+    own_node.set(NODE);
+    Observer {
+        spaces: Arc::new(Spaces::new(own_node.clone())),
+        own_node,
+        shards: crate::actors::shard::shards(1),
+        space_actors: Arc::new(SpaceActors::new(vec![
+            system.block_on(async { actix_rt::Arbiter::current() }),
+        ])),
+        effects: Effects::new(),
+        queues: QueueSignals::default(),
+        topics: TopicOptions::default(),
+        is_replaying: false.into(),
+    }
+}
+
+#[test]
+fn a_replay_looks_up_no_subscribers() {
+    let (mut fleet, system) = (SleepingFleet::new(1, QoS::AtMostOnce), actix_rt::System::new());
+    fleet.wake(0, 0);
+    let observer = observer(&system);
+    observer.rebuild(&fleet.catalog);
+    let message = OutgoingMessage::new(b"config", Properties::default(), QoS::AtMostOnce);
+    let deliver =
+        || observer.deliver(&fleet.catalog, &sleeping_fleet::space(), (&broadcast_topic(), true), &message);
+    for is_replaying in [true, false] {
+        observer.set_replaying(is_replaying);
+        assert_eq!(visits::during(deliver).0 == 0, is_replaying);
+    }
+}
+
 #[test]
 fn a_snapshot_closes_an_application_that_reads_states_or_lifecycle_events() {
     let fleet = SleepingFleet::new(1, QoS::AtMostOnce);
@@ -36,19 +68,8 @@ fn a_snapshot_closes_an_application_that_reads_states_or_lifecycle_events() {
 #[test]
 fn no_cost_grows_with_the_other_subscriptions_of_a_session() {
     let system = actix_rt::System::new();
-    let arbiter = system.block_on(async { actix_rt::Arbiter::current() });
     let work = [1100, 5000].map(|others| {
-        let (mut fleet, own_node) = (SleepingFleet::new(1, QoS::AtMostOnce), OwnNode::default());
-        own_node.set(NODE);
-        let observer = Observer {
-            spaces: Arc::new(Spaces::new(own_node.clone())),
-            own_node,
-            shards: crate::actors::shard::shards(1),
-            space_actors: Arc::new(SpaceActors::new(vec![arbiter.clone()])),
-            effects: Effects::new(),
-            queues: QueueSignals::default(),
-            topics: TopicOptions::default(),
-        };
+        let (mut fleet, observer) = (SleepingFleet::new(1, QoS::AtMostOnce), observer(&system));
         let change = |catalog: &mut Catalog, added: Vec<SmolStr>, removed| {
             let options = SubscriptionOptions { retain_as_published: true, ..QoS::AtLeastOnce.into() };
             let change = ChangeSubscriptions {

@@ -116,7 +116,7 @@ pub async fn open(
     effects: Arc<Effects>,
     peers: Arc<dyn PeerService>,
 ) -> Result<Store, OpenError> {
-    let replica = Arc::new(CatalogReplica::new(observer, options.node.release.formats));
+    let replica = Arc::new(CatalogReplica::new(Arc::clone(&observer), options.node.release.formats));
     let storage = options.node.data_dir.clone();
     let quota_record = QuotaRecord::open(&storage, options.quota_keys);
     let configured_name = (!options.node.keeps_name).then(|| options.node.node_name.clone());
@@ -124,7 +124,9 @@ pub async fn open(
     options.node.removal_loss = Arc::new(move |node_id, members| {
         state.read(|catalog| rejoin::last_replicas(catalog, node_id, members))
     });
+    observer.set_replaying(true);
     let node = ClusterNode::start(options.node, Arc::clone(&replica), Arc::clone(&effects), peers).await;
+    observer.set_replaying(false);
     let node = node.map_err(|error| OpenError::with_remedy(error, &storage))?;
     let own_id = node.status().borrow().node_id;
     let has_peers = node.members().borrow().iter().any(|member| member.node_id != own_id);

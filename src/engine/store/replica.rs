@@ -32,6 +32,9 @@ pub trait ApplyObserver: Send + Sync + 'static {
 
     /// A node that serves no clients has dropped its fleets, and [`Self::restored`] follows. Called without the lock.
     fn emptied(&self) {}
+
+    /// The replay of the log at startup begins or ends. No client is connected meanwhile. Called without the lock.
+    fn set_replaying(&self, _is_replaying: bool) {}
 }
 
 /// The catalog behind its lock, with the observer to notify of changes.

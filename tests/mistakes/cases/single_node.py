@@ -1,11 +1,22 @@
 """Mistakes with the settings and the data of one node."""
 
+import signal
 import socket
 import ssl
+import time
 
 import raw_mqtt
-from operated import QUOTA, QUOTA_VARIABLE, Machine, create_sessions
-from stage import HOST, until
+from operated import (
+    QUOTA,
+    QUOTA_VARIABLE,
+    SESSIONS,
+    TOPIC,
+    USERNAME,
+    Machine,
+    create_sessions,
+)
+from raw_client import RawClient
+from stage import HOST, Stage, same, until
 
 
 def quota_record(stage):
@@ -51,6 +62,36 @@ def recovered_partitions(stage):
     node.run("backup", "restore", "backup", "--to", "restored")
     for directory in node.data, "restored":
         assert "holds at most 2 partitions" in node.run(*recover, directory)
+
+
+def interrupted_starts(stage: Stage) -> None:
+    """Partitions must not act on a half-replayed catalog, whose queue limit is lower, however often a start ends."""
+    node = Machine(stage, settings={"ROOKERY_QUEUES__PARTITIONS": "2"}).up()
+    create_sessions(node)
+    node.run("broker", "update", USERNAME, "--device-queue", "messages=1")
+    node.run("node", "snapshot")
+    publisher, orders = RawClient.connected(node, USERNAME), [f"order-{number}" for number in range(20)]
+    # The limit is raised only at the end of a long replay.
+    publisher.publish_all([(f"stock/{number}", "full") for number in range(3000)], window=500, retain=True)
+    node.run("broker", "update", USERNAME, "--device-queue", "messages=100")
+    publisher.publish_all([(TOPIC, order) for order in orders])
+    node.stop()
+    began = time.monotonic()
+    node.up().stop()
+    start_s = time.monotonic() - began
+    # Any moment must be safe, so the test does not depend on which moments these are.
+    for share, ending in (0.3, signal.SIGTERM), (0.5, signal.SIGKILL), (0.7, signal.SIGTERM), (0.9, signal.SIGKILL):
+        node.start()
+        time.sleep(share * start_s)
+        node.process.send_signal(ending)
+        until(lambda: not node.is_running(), "the node ends")
+    node.up()
+    for client_id in SESSIONS:
+        same(RawClient.connected(node, USERNAME, client_id, is_kept=True).take(len(orders)), orders)
+    # The replay has delivered nothing, but later stored messages reach their subscribers.
+    subscriber = RawClient.connected(node, USERNAME).subscribe("stock/new")
+    RawClient.connected(node, USERNAME).publish_all([("stock/new", "empty")], retain=True)
+    same(subscriber.take(1), ["empty"])
 
 
 def deleted_certificate_in_use(stage):

@@ -36,6 +36,7 @@ impl World {
             space_actors: Arc::clone(&self.environment.space_actors),
             effects: Effects::new(),
             topics: TopicOptions::default(),
+            is_replaying: false.into(),
         }
     }
 }
