@@ -80,7 +80,7 @@ impl QueueReports {
             for report in reports {
                 // Skip output queues, and queues whose owner has just been deleted.
                 let Some(owner) = catalog.queue_owner(report.address) else { continue };
-                all.found.entry(owner.id).and_modify(|sum| add(sum, &report)).or_insert(report);
+                all.found.entry(owner.id()).and_modify(|sum| add(sum, &report)).or_insert(report);
             }
         }
         all

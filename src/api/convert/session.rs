@@ -1,5 +1,6 @@
 //! Converts sessions. The catalog stores a persistent session and its connection separately, and the API merges them.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,22 +30,18 @@ pub struct SessionParts<'a> {
     catalog: &'a Catalog,
     /// The connection; `None` if the client is offline.
     pub connection: Option<&'a Arc<Session>>,
-    /// The persistent session; `None` for a clean session.
-    pub persistent: Option<&'a Arc<Session>>,
-    /// The record that holds the subscriptions.
-    pub subscriber: &'a Arc<Session>,
+    /// The record that holds the subscriptions: the persistent session, or else the connection.
+    pub subscriber: Cow<'a, Arc<Session>>,
 }
 
 impl<'a> SessionParts<'a> {
     /// Looks up a session by the ID of either record. Excludes shared subscriptions, which the catalog also stores as
     /// sessions.
     pub fn find(catalog: &'a Catalog, id: SessionId) -> Option<Self> {
-        let named = catalog.session(id).filter(|_| !id.is_shared_subscription())?;
-        let (connection, persistent) = match catalog.persistence(id) {
-            Some(persistence) => (persistence.connection.and_then(|id| catalog.session(id)), Some(named)),
-            None => (Some(named), catalog.persistent_session_of(id).and_then(|id| catalog.session(id))),
-        };
-        Some(Self { catalog, connection, persistent, subscriber: persistent.unwrap_or(named) })
+        let subscriber = catalog.session(catalog.persistent_session_of(id).unwrap_or(id));
+        let subscriber = subscriber.filter(|_| !id.is_shared_subscription())?;
+        let connection = catalog.connection(catalog.connection_of(id).unwrap_or(id));
+        Some(Self { catalog, connection, subscriber })
     }
 
     /// The name of the connection's node; empty if the client is offline.
@@ -53,8 +50,8 @@ impl<'a> SessionParts<'a> {
     }
 
     /// The record whose ID appears in lists: the connection, if there is one.
-    pub fn listed(&self) -> &'a Session {
-        self.connection.unwrap_or(self.subscriber)
+    pub fn listed(&self) -> &Session {
+        self.connection.unwrap_or(&*self.subscriber)
     }
 
     /// Converts the session, with its queue state if available.
@@ -91,7 +88,7 @@ impl<'a> SessionParts<'a> {
     }
 
     fn persistence(&self, queue: Option<&QueueReport>) -> Option<pb::Persistence> {
-        let id = self.persistent?.id;
+        let id = self.subscriber.id;
         let persistence = &self.catalog.capped_persistence(id)?;
         Some(pb::Persistence {
             session_id: id.to_string(),

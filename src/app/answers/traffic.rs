@@ -69,7 +69,7 @@ pub async fn busiest(environment: &Environment, asked: AskBusiest) -> Result<Nod
             for (slot, meters) in page.connections {
                 let (rank, id) = (traffic_rank(&traffic(&meters), request.order()), slot.session(node));
                 if Some(rank) > threshold
-                    && catalog.session(id).is_some_and(|it| filter.selects(it, &catalog))
+                    && catalog.connection(id).is_some_and(|it| filter.selects(it, &catalog))
                 {
                     busiest.push((rank, id, meters));
                 }

@@ -34,11 +34,12 @@ use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored, Sess
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::event::Event;
-use crate::domain::catalog::{Catalog, PendingWill, WillFate};
+use crate::domain::catalog::{Catalog, PendingWill, SessionRow, WillFate};
 use crate::domain::device_command::Handover;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
 use crate::domain::lifecycle::LifecycleEvent;
+use crate::domain::names::Names as _;
 use crate::domain::placement::home_of_topic;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueId;
@@ -358,7 +359,7 @@ impl Observer {
         if session.principal.device().is_some() && !(session.subscriptions.is_long() && select_changed()) {
             self.select(&space, catalog, session);
         }
-        let connection = catalog.persistence(session.id).and_then(|it| it.connection).unwrap_or(session.id);
+        let connection = catalog.connection_of(session.id).unwrap_or(session.id);
         if self.is_own(connection) {
             space.keep_snapshot(connection, catalog);
         }
@@ -396,7 +397,7 @@ impl Observer {
         } else {
             catalog
                 .device_sessions(registry, device)
-                .for_each(|session| self.select(&space, catalog, session));
+                .for_each(|session| self.select(&space, catalog, &session));
         }
         // Routes cache the permission to publish and the result of label conditions, so invalidate them.
         space.names_changed();
@@ -440,9 +441,8 @@ impl Observer {
     /// the catalog's lock.
     fn sweep_begun(&self, catalog: &Catalog, index: u64) {
         self.spaces.note_end(index);
-        let is_swept = |member: &SessionId| {
-            catalog.is_swept(catalog.persistence(*member).and_then(|it| it.connection).unwrap_or(*member))
-        };
+        let is_swept =
+            |member: &SessionId| catalog.is_swept(catalog.connection_of(*member).unwrap_or(*member));
         for group in catalog.shared_subscriptions().filter(|group| group.members.iter().any(is_swept)) {
             self.shared_subscription_changed(catalog, QueueId::of(group.session.id));
         }
@@ -463,30 +463,37 @@ impl Observer {
 
     /// Rebuilds all indices.
     fn rebuild(&self, catalog: &Catalog) {
-        let mut by_space: HashMap<SpaceId, Vec<&Session>> = HashMap::new();
-        let sessions = catalog
-            .all_sessions()
-            .chain(catalog.all_persistent_sessions())
-            .chain(catalog.shared_subscriptions().map(|group| &group.session));
-        for session in sessions.filter(|session| !session.subscriptions.is_empty()) {
-            by_space.entry(session.principal.space()).or_default().push(session);
+        let mut by_space: HashMap<SpaceId, Vec<SessionRow<'_>>> = HashMap::new();
+        let whole = catalog.all_sessions().chain(catalog.shared_subscriptions().map(|group| &group.session));
+        let rows = whole.map(SessionRow::Whole).chain(catalog.all_persistent_sessions());
+        for row in rows.filter(|row| row.has_subscriptions()) {
+            by_space.entry(row.principal().space()).or_default().push(row);
         }
         let unused: Vec<Arc<Space>> =
             self.spaces.all().into_iter().filter(|space| !by_space.contains_key(&space.id)).collect();
         for space in unused {
             space.replace(std::iter::empty());
         }
-        for (id, mut sessions) in by_space {
+        for (id, mut rows) in by_space {
             // In the order of the devices, consecutive sessions touch the same parts of the index and the catalog.
-            sessions.sort_by_cached_key(|session| SmolStr::new(session.principal.id()));
-            let space = self.spaces.space(&id);
-            space.replace(sessions.iter().flat_map(|session| {
-                session.grants().filter_map(|(filter, granted)| {
-                    Some((session.id, self.interest(session, filter)?, granted))
-                })
-            }));
-            for session in sessions.iter().filter(|session| session.principal.device().is_some()) {
-                self.select(&space, catalog, session);
+            rows.sort_by_cached_key(|row| SmolStr::new(row.username()));
+            self.rebuild_space(&self.spaces.space(&id), catalog, &rows);
+        }
+    }
+
+    /// Unpacks one session at a time.
+    fn rebuild_space(&self, space: &Space, catalog: &Catalog, rows: &[SessionRow<'_>]) {
+        let sessions = || rows.iter().map(|row| row.session());
+        space.replace(sessions().flat_map(|session| {
+            let indexed = |(filter, granted): (&str, Grant)| {
+                Some((session.id, self.interest(&session, filter)?, granted))
+            };
+            session.grants().filter_map(indexed).collect::<Vec<_>>()
+        }));
+        // Without topic rules, every selection is empty.
+        if matches!(&space.id, SpaceId::Registry(registry) if catalog.all_rules_of(registry).is_some()) {
+            for session in sessions().filter(|session| session.principal.device().is_some()) {
+                self.select(space, catalog, &session);
             }
         }
     }

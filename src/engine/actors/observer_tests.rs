@@ -54,7 +54,7 @@ fn a_snapshot_closes_an_application_that_reads_states_or_lifecycle_events() {
     ] {
         let subscriptions =
             Subscriptions::new([(filter, SubscriptionOptions::from(QoS::AtMostOnce))]).unwrap();
-        let session = Session { device_type: DeviceType::Service, subscriptions, ..Session::clone(device) };
+        let session = Session { device_type: DeviceType::Service, subscriptions, ..Session::clone(&device) };
         assert_eq!(
             reads_through_log(&fleet.catalog, &session, TopicOptions::default())
                 || watches_presence(&session, TopicOptions::default()),

@@ -220,7 +220,7 @@ pub async fn submit(
     let is_only_watched = |catalog: &Catalog| {
         let found = space.matches(&route.topic, catalog);
         let mut sessions = found.groups.iter().flat_map(|group| &group.targets);
-        sessions.all(|(id, _)| catalog.session(*id).is_some_and(|session| session.is_view()))
+        sessions.all(|(id, _)| catalog.connection(*id).is_some_and(|session| session.is_view()))
     };
     let is_command = route.topic.kind() == Some(Kind::Commands);
     let is_delivered =

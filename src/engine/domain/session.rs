@@ -17,6 +17,7 @@ use smol_str::SmolStr;
 use super::connection_event::End;
 use super::credential::CredentialReference;
 use super::device_type::DeviceType;
+use super::packed::{pack_fields, pack_key_fields};
 use super::pattern::ClientIdValue;
 use super::principal::Principal;
 use super::running_time::RunningInstant;
@@ -39,6 +40,9 @@ pub struct SessionId {
     /// Increases each time the slot is reused.
     pub generation: u32,
 }
+
+pack_fields!(SessionId { node, shard, index, generation });
+pack_key_fields!(SessionId { node, shard, index, generation });
 
 /// The `shard` in the ID of a shared subscription. A persistent session has its partition number there.
 pub const EVERY_PARTITION: u16 = u16::MAX;

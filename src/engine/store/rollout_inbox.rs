@@ -127,7 +127,7 @@ fn signal_of(catalog: &Catalog, event: &Event, now: &impl Fn() -> Timestamp) -> 
         Event::SubscriptionsChanged { session, .. } => {
             let owner = of_device(&session.principal)?;
             let connection = match catalog.persistence(session.id) {
-                Some(persistent) => persistent.connection.and_then(|id| catalog.session(id)),
+                Some(persistent) => persistent.connection.and_then(|id| catalog.connection(id)),
                 None => Some(session),
             };
             (owner, connection.and_then(|connection| signal(connection, session, None)))

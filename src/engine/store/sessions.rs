@@ -3,6 +3,7 @@
 //! Session commands are *essential*: they may use half of the disk reserve, so clients can still connect and disconnect
 //! while other catalog changes are rejected.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Urgency;
@@ -190,7 +191,7 @@ impl CatalogHandle {
 
     /// Looks up a session by its ID.
     pub fn session(&self, id: SessionId) -> Option<Arc<Session>> {
-        self.read(|catalog| catalog.session(id).cloned())
+        self.read(|catalog| catalog.session(id).map(Cow::into_owned))
     }
 
     /// A page of the sessions that `filter` selects, in order of their identifiers. Works on a view, so it blocks no

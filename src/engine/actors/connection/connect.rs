@@ -98,8 +98,9 @@ impl Granted {
     /// `None` if the session has already ended.
     fn find(catalog: &Catalog, lease: &SessionLease) -> Option<Self> {
         let connection = catalog.open_connection(lease.id, lease.epoch)?;
-        let found =
-            catalog.persistent_session_of(lease.id).and_then(|id| Some((id, catalog.persistence(id)?)));
+        let found = catalog
+            .persistent_session_of(lease.id)
+            .and_then(|id| Some((id, catalog.connected_persistence(id)?)));
         Some(Self {
             client_id: connection.client_id.clone(),
             persistent: found.map(|(session, it)| PersistentAttachment { session, attached: it.attached }),

@@ -226,11 +226,13 @@ impl LiveSession {
                 let is_connected = if id.is_shared_subscription() {
                     self.space.groups.get(QueueId::of(id)).is_some_and(|it| !it.members.is_empty())
                 } else {
-                    id.node != 0 || catalog.persistence(id).is_some_and(|it| it.connection.is_some())
+                    id.node != 0 || catalog.connection_of(id).is_some()
                 };
                 let is_excluded = lookup::is_view(id, granted, catalog)
                     || id == own
-                        && lookup::asked(catalog.session(id), &group.name).iter().all(|it| it.no_local);
+                        && lookup::asked(catalog.session(id).as_deref(), &group.name)
+                            .iter()
+                            .all(|it| it.no_local);
                 if !is_excluded && (is_connected || may_queue && is_queued(id, granted)) {
                     sessions.insert(id);
                 }

@@ -283,7 +283,7 @@ fn with_queues(
 ) -> Route {
     let online = without_offline(found, catalog);
     let persistent = online.iter().flat_map(|group| &group.targets).filter(|(it, _)| it.node == 0);
-    let attached = persistent.filter_map(|(it, _)| Some(catalog.persistence(*it)?.attached.index));
+    let attached = persistent.filter_map(|(it, _)| Some(catalog.connected_persistence(*it)?.attached.index));
     // With 0, other nodes would not skip the new connections of sessions that are offline here.
     let mut first_subscribers = found.groups.iter().filter_map(|group| group.targets.first());
     let has_persistent = first_subscribers.any(|(it, _)| it.node == 0 && !it.is_shared_subscription());
@@ -295,7 +295,7 @@ fn with_queues(
     let mut copies = match listed {
         ListedQueues::OfOutputs => Vec::new(),
         ListedQueues::All => copies::copies(topic.as_str(), found, |session, granted, name| {
-            granted.has_extra_options().then(|| asked(catalog.session(session), name))
+            granted.has_extra_options().then(|| asked(catalog.session(session).as_deref(), name))
         }),
     };
     let queue_count = copies::queued_count(found);
@@ -345,8 +345,8 @@ fn to_online(
         if session.node != 0 {
             return Some((session, granted));
         }
-        let state = catalog.persistence(session).filter(|it| it.attached.index <= attached_max)?;
-        let connection = catalog.session(state.connection?)?;
+        let state = catalog.connected_persistence(session).filter(|it| it.attached.index <= attached_max)?;
+        let connection = catalog.connection(state.connection?)?;
         Some((connection.id, granted.for_version(connection.version)))
     };
     let group = |group: &NameGroup<SessionId>| {
@@ -451,7 +451,7 @@ fn on_this_node<'a>(
 
 /// Whether a subscriber is a live view. Views use Retain As Published, which spares most sessions the lookup.
 pub(crate) fn is_view(session: SessionId, granted: Grant, catalog: &Catalog) -> bool {
-    granted.has_extra_options() && catalog.session(session).is_some_and(|session| session.is_view())
+    granted.has_extra_options() && catalog.connection(session).is_some_and(|session| session.is_view())
 }
 
 /// Subscribers by shard and granted QoS. A linear search is enough, because there is only one shard per thread.

@@ -157,7 +157,7 @@ impl EventLog {
     /// Remembers that a connected client has reached a limit, for `refused`, `why` and the status warnings.
     #[cold]
     pub fn limit_reached(&self, connection: SessionId, why: Refusal) {
-        let session = self.catalog.read(|catalog| catalog.session(connection).cloned());
+        let session = self.catalog.read(|catalog| catalog.connection(connection).cloned());
         let Some(session) = session.filter(|session| !session.is_view()) else { return };
         let Some((address, limit)) = session.peer.zip(why.limit()) else { return };
         let entity = session.principal.id();

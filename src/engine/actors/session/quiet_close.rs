@@ -38,7 +38,7 @@ pub(super) fn may_wait(catalog: &Catalog, id: SessionId, epoch: u64) -> bool {
         // Lifecycle events and the health checks of rollouts tell a DISCONNECT from a takeover.
         && !catalog.has_lifecycle_readers(&session.principal.space())
         && !catalog.has_unfinished_rollout(registry)
-        && !may_hold_quota(catalog, session)
+        && !may_hold_quota(catalog, &session)
 }
 
 /// Whether another client could be rejected because this session still counts as connected.

@@ -33,7 +33,7 @@ use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, TopicClass};
-use crate::domain::catalog::{Catalog, Gate};
+use crate::domain::catalog::{Catalog, Gate, SessionRow};
 use crate::domain::id::FolderId;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
@@ -120,7 +120,7 @@ pub struct Space {
 /// Whether a subscriber gets monitoring messages from its own node. During an upgrade, a shared subscription may have
 /// members on older nodes, which wait for the device's node to assign messages to them.
 fn reads_presence(id: SessionId, catalog: &Catalog) -> bool {
-    catalog.session(id).is_some_and(|it| it.device_type.is_application())
+    catalog.session_row(id).is_some_and(|it| it.owner().1.is_application())
         && (!id.is_shared_subscription() || catalog.has(Gate::DEVICE_PRESENCE))
 }
 
@@ -231,7 +231,7 @@ impl Space {
             std::thread::sleep(PASS_DELAY.get());
             let mut fresh = SubscriptionIndex::default();
             for session in catalog.device_sessions(registry, None) {
-                fresh.select(session.id, catalog.rule_selection(session, options));
+                fresh.select(session.id, catalog.rule_selection(&session, options));
             }
             // The swap moves the old patterns into `fresh`, which frees them after the locks are released.
             self.reindexing.commit(|changed| {
@@ -303,8 +303,8 @@ impl Space {
             let settings = settings();
             if settings.private_monitoring {
                 found.retain(|id| {
-                    catalog.session(id).is_some_and(|it| {
-                        it.device_type.is_application() || settings.shows_monitoring(&it.principal, device)
+                    catalog.session_row(id).map(SessionRow::owner).is_some_and(|(principal, device_type)| {
+                        device_type.is_application() || settings.shows_monitoring(&principal, device)
                     })
                 });
             }
@@ -321,7 +321,7 @@ impl Space {
     fn remove_forbidden(&self, found: &mut Matches<SessionId>, topic: &CanonicalTopic, catalog: &Catalog) {
         let own_node = self.own_node();
         let is_checked = |id: SessionId| {
-            let connection = catalog.persistence(id).and_then(|it| it.connection).unwrap_or(id);
+            let connection = catalog.connection_of(id).unwrap_or(id);
             Some(connection.node) == own_node || id.is_shared_subscription()
         };
         let online = found.groups.iter().flat_map(|group| catalog.without_offline(&group.targets));

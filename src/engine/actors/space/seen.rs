@@ -34,7 +34,7 @@ impl SeenMessages {
             let catalog = catalog.view();
             // A session may be newer than this node's catalog, so each outlives one sweep.
             table.publishers.retain(|publisher, (_, is_old)| {
-                !std::mem::replace(is_old, true) || catalog.persistence(publisher.session()).is_some()
+                !std::mem::replace(is_old, true) || catalog.has_persistent_session(publisher.session())
             });
             table.left_by_sweep = table.publishers.len();
         }

@@ -61,9 +61,8 @@ impl LiveSharedSubscription {
 
     fn new(group: &SharedSubscription, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
         let member = |id: &SessionId| {
+            let connection = catalog.connection(catalog.connection_of(*id).unwrap_or(*id))?;
             let options = catalog.session(*id)?.subscriptions.get(group.filter())?;
-            let connection =
-                catalog.session(catalog.persistence(*id).map_or(Some(*id), |it| it.connection)?)?;
             let node_id = (Some(connection.id.node) != own_node).then_some(connection.id.node.into());
             (!catalog.is_ending(connection)).then_some(ConnectedMember {
                 node_id,

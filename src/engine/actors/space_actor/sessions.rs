@@ -175,8 +175,8 @@ impl SpaceActor {
             let takes_over =
                 !client_id.is_empty() && (principal.device().is_some() || known.is_some() || is_kept());
             let of_device = catalog.session_of_client(principal, client_id).map(|session| session.id);
-            let rival = of_device.or_else(|| catalog.persistence(known?)?.connection);
-            (takes_over, rival.filter(|id| catalog.session(*id).is_some_and(|it| !catalog.is_ending(it))))
+            let rival = of_device.or_else(|| catalog.connection_of(known?));
+            (takes_over, rival.filter(|id| catalog.connection(*id).is_some_and(|it| !catalog.is_ending(it))))
         };
         let (true, rival) = catalog.read(find) else { return Ok(None) };
         // Replacing a disconnected session is not a takeover, even if its close is not committed yet.

@@ -56,6 +56,7 @@ pub use clients::admission;
 pub use clients::backfill::BackfillSettings;
 pub use clients::messages::Selection;
 pub use clients::retained::{DueMessage, RetainedReader};
+pub use clients::session_lookup::SessionRow;
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
     Command, CommandPart, ConfigResend, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch,

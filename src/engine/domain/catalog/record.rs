@@ -17,6 +17,7 @@ use super::session_state::shared_subscription_table::SharedSubscription;
 use super::session_state::will_table::PendingWill;
 use super::silence::silence_table::SilenceItem;
 use super::state::Catalog;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::credential::{Certificate, CertificateDigest, Password};
 use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
@@ -266,7 +267,7 @@ impl Catalog {
         let tables = [
             self.registries.len() + self.devices.weight() + self.brokers.len() + self.space_credentials.len(),
             self.operations.len() + self.idempotency.len() + self.tokens.len(),
-            self.sessions.count() + self.persistent.sessions.count(),
+            self.sessions.count() + self.persistent.count(),
             self.wills.table.len() + self.spool.entries.len(),
         ];
         let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
@@ -301,10 +302,10 @@ impl Catalog {
     fn records_of_queues(&self) -> impl Iterator<Item = Record> {
         let (taken, placements) = (Arc::clone(&self.spool.taken), Arc::clone(&self.placements));
         let partitions = (!taken.is_empty()).then_some(Record::Partitions { taken, placements });
-        let sessions = self.persistent.iter().map(|(session, state)| Record::PersistentSession {
-            session: Arc::clone(session),
-            state: Arc::clone(state),
+        let sessions = self.persistent.entries().map(|(session, state)| Record::PersistentSession {
             seen: self.seen.get(&session.id).cloned(),
+            session,
+            state,
         });
         let caps = self.persistent.caps.iter().flat_map(|(space, caps)| {
             caps.iter().map(|cap| Record::ExpiryCap { space: space.clone(), cap: *cap })

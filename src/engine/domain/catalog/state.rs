@@ -287,7 +287,7 @@ impl Catalog {
         while !restored.endings.is_empty() {
             restored.end_next_piece(None, &mut Vec::new());
         }
-        for (session, state) in restored.persistent.clone().iter() {
+        for (session, state) in restored.persistent.clone().entries() {
             if state.expires_at().is_some_and(|at| at <= deadline) {
                 restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));
             }

@@ -1,12 +1,14 @@
 //! Packs the fields of records, one after another and without names.
 
+use std::net::IpAddr;
+
 use smol_str::SmolStr;
 
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 
 /// A value that can be packed. Equal values have equal bytes.
-pub(crate) trait Pack: Sized {
+pub trait Pack: Sized {
     fn pack(&self, bytes: &mut Vec<u8>);
 
     /// Takes what [`Self::pack`] has written from the beginning of `bytes`.
@@ -43,6 +45,11 @@ pub(crate) fn unpack_slice<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
     let (slice, rest) = bytes.split_at(length);
     *bytes = rest;
     slice
+}
+
+#[inline]
+pub(crate) fn unpack_str<'a>(bytes: &mut &'a [u8]) -> &'a str {
+    str::from_utf8(unpack_slice(bytes)).expect("a string was packed")
 }
 
 pub(super) fn unpack_array<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
@@ -89,13 +96,30 @@ impl Pack for u64 {
     }
 }
 
-impl Pack for u32 {
+macro_rules! pack_as_u64 {
+    ($($integer:ty),+) => {$(
+        impl Pack for $integer {
+            fn pack(&self, bytes: &mut Vec<u8>) {
+                (*self as u64).pack(bytes);
+            }
+
+            #[inline]
+            fn unpack(bytes: &mut &[u8]) -> Self {
+                u64::unpack(bytes) as Self
+            }
+        }
+    )+};
+}
+
+pack_as_u64!(u16, u32, usize);
+
+impl<const N: usize> Pack for [u8; N] {
     fn pack(&self, bytes: &mut Vec<u8>) {
-        u64::from(*self).pack(bytes);
+        bytes.extend_from_slice(self);
     }
 
     fn unpack(bytes: &mut &[u8]) -> Self {
-        u64::unpack(bytes) as u32
+        unpack_array(bytes)
     }
 }
 
@@ -134,7 +158,21 @@ impl Pack for SmolStr {
     }
 
     fn unpack(bytes: &mut &[u8]) -> Self {
-        Self::new(str::from_utf8(unpack_slice(bytes)).expect("a string was packed"))
+        Self::new(unpack_str(bytes))
+    }
+}
+
+impl Pack for IpAddr {
+    fn pack(&self, bytes: &mut Vec<u8>) {
+        self.is_ipv4().pack(bytes);
+        match self {
+            Self::V4(address) => address.octets().pack(bytes),
+            Self::V6(address) => address.octets().pack(bytes),
+        }
+    }
+
+    fn unpack(bytes: &mut &[u8]) -> Self {
+        if bool::unpack(bytes) { unpack_array::<4>(bytes).into() } else { unpack_array::<16>(bytes).into() }
     }
 }
 

@@ -6,7 +6,8 @@ use std::ops::{Bound, RangeBounds};
 
 use super::fields::Pack;
 use super::keys::PackKey;
-use super::tree::PageTree;
+use super::page::PackedRow;
+use super::tree::{LEAF_BYTES_MAX, PageTree};
 
 /// Enough for most keys and values, so that packing them allocates once.
 const BUFFER_BYTES: usize = 96;
@@ -43,6 +44,28 @@ impl<K: PackKey, V: Pack> PackedMap<K, V> {
         let key_length = bytes.len();
         value.pack(&mut bytes);
         self.tree.insert(&bytes[..key_length], &bytes[key_length..])
+    }
+
+    /// Inserts entries whose keys ascend strictly. An empty map writes each page only once.
+    pub(crate) fn extend_sorted(&mut self, entries: impl IntoIterator<Item = (K, V)>) {
+        let mut entries = entries.into_iter().peekable();
+        if self.len() > 0 {
+            return entries.for_each(|(key, value)| _ = self.insert(&key, &value));
+        }
+        while entries.peek().is_some() {
+            let (mut bytes, mut places) = (Vec::new(), Vec::new());
+            while bytes.len() < LEAF_BYTES_MAX.get() / 2
+                && let Some((key, value)) = entries.next()
+            {
+                let start = bytes.len();
+                key.pack_key(&mut bytes);
+                let middle = bytes.len();
+                value.pack(&mut bytes);
+                places.push((start..middle, middle..bytes.len()));
+            }
+            let rows = places.into_iter().map(|(key, value)| PackedRow::new(&bytes[key], &bytes[value]));
+            self.tree.append(&Vec::from_iter(rows));
+        }
     }
 
     /// Returns whether the key was present.

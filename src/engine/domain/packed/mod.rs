@@ -20,8 +20,8 @@ mod map;
 mod page;
 mod tree;
 
-pub(crate) use fields::{Pack, pack_fields, pack_slice, unpack_slice};
-pub(crate) use keys::PackKey;
+pub(crate) use fields::{Pack, pack_fields, pack_slice, unpack_slice, unpack_str};
+pub(crate) use keys::{PackKey, pack_key_fields};
 pub(crate) use map::PackedMap;
 pub(crate) use page::PackedRow;
 pub(crate) use tree::PageTree;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use proptest::collection::vec;
+use proptest::collection::{btree_map, vec};
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::sample::select;
 use smol_str::SmolStr;
@@ -114,6 +114,18 @@ proptest! {
         assert!(map.range(low..high).eq(model.range(low..high).map(|(key, value)| (*key, *value))));
         assert!(map.range(low..=high).eq(model.range(low..=high).map(|(key, value)| (*key, *value))));
         assert!(map.range(..).eq(model));
+    }
+
+    #[test]
+    fn sorted_runs_load_like_single_inserts(runs in vec(btree_map(any::<(i64, u16)>(), any::<u32>(), 0..400), 2)) {
+        let _tiny = rookery_thresholds::select_on_this_thread(true);
+        let (mut map, mut model) = (PackedMap::default(), BTreeMap::new());
+        for run in runs {
+            map.extend_sorted(run.clone());
+            model.extend(run);
+            assert!(map.range(..).eq(model.clone()) && map.len() == model.len());
+            assert!(model.iter().all(|(key, value)| map.get(key) == Some(*value)));
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use rookery_thresholds::Threshold;
 use super::page::{PackedRow, PageView, RowPage};
 
 /// A leaf that grows beyond this size splits, unless it has only one row. Every change copies a leaf.
-const LEAF_BYTES_MAX: Threshold = Threshold::new(2048, 96);
+pub(super) const LEAF_BYTES_MAX: Threshold = Threshold::new(2048, 96);
 const CHILDREN_MAX: Threshold = Threshold::new(64, 8);
 /// A node that shrinks below its maximum divided by this merges with a neighbour, if both fit into one node.
 const SMALL_DIVISOR: usize = 4;
@@ -60,11 +60,22 @@ impl PageTree {
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
         let root = self.root.get_or_insert_with(|| TreeNode::Leaf(RowPage::new(&[])));
         let (is_new, split) = root.insert(key, value, true);
-        if let Some((separator, right)) = split {
-            *root = TreeNode::branch(&[PackedRow::new(&separator, &[])], vec![root.clone(), right]);
-        }
+        root.grow_by(split);
         self.len += usize::from(is_new);
         is_new
+    }
+
+    /// Adds a leaf with one or more rows. Their keys must ascend, and be above all keys of the tree.
+    pub(super) fn append(&mut self, rows: &[PackedRow<'_>]) {
+        let leaf = TreeNode::Leaf(RowPage::new(rows));
+        match &mut self.root {
+            None => self.root = Some(leaf),
+            Some(root) => {
+                let split = root.append((rows[0].key(), leaf));
+                root.grow_by(split);
+            }
+        }
+        self.len += rows.len();
     }
 
     /// Returns whether the key was present.
@@ -127,6 +138,22 @@ impl fmt::Debug for PageTree {
 impl TreeNode {
     fn branch(separators: &[PackedRow<'_>], children: Vec<Self>) -> Self {
         Self::Branch(Arc::new(Branch { separators: RowPage::new(separators), children }))
+    }
+
+    /// Puts a new root above this one, if this one has split.
+    fn grow_by(&mut self, split: Option<Split>) {
+        if let Some((separator, right)) = split {
+            *self = Self::branch(&[PackedRow::new(&separator, &[])], vec![self.clone(), right]);
+        }
+    }
+
+    /// Adds a leaf after the last one.
+    fn append(&mut self, leaf: Split) -> Option<Split> {
+        let Self::Branch(branch) = self else { return Some(leaf) };
+        let branch = Arc::make_mut(branch);
+        let last = branch.children.len() - 1;
+        let split = branch.children[last].append(leaf)?;
+        branch.add_child_after(last, split)
     }
 
     /// Returns whether the key is new. `is_last` says that the node has the tree's greatest key.

@@ -72,6 +72,16 @@ impl Subscriptions {
         }
     }
 
+    /// The list as one string, unless it [is long](Self::is_long).
+    pub(in crate::domain) fn as_packed(&self) -> Option<&str> {
+        (!self.is_long()).then(|| self.packed())
+    }
+
+    /// Restores the result of [`Self::as_packed`].
+    pub(in crate::domain) fn from_packed(packed: &str) -> Self {
+        Self { list: (!packed.is_empty()).then(|| Arc::new(List::Packed(packed.into()))) }
+    }
+
     fn indexed(&self) -> Option<&IndexedList> {
         match self.list.as_deref() {
             Some(List::Indexed(indexed)) => Some(indexed),

@@ -47,6 +47,31 @@ impl SubscriptionStarts {
         Some(Self(Stamps::ByFilter(Arc::new(pairs.collect()))))
     }
 
+    /// The stamps in subscription order, unless the list is long.
+    pub(in crate::domain) fn as_packed(&self) -> Option<&[Stamp]> {
+        match &self.0 {
+            Stamps::InOrder(stamps) => Some(stamps),
+            Stamps::ByFilter(_) => None,
+        }
+    }
+
+    /// Restores the result of [`Self::as_packed`].
+    pub(in crate::domain) fn from_packed(stamps: impl Iterator<Item = Stamp>) -> Self {
+        Self(Stamps::InOrder(stamps.collect()))
+    }
+
+    /// As [`Self::matching`], for the result of [`Subscriptions::as_packed`]. `start_of` takes a position in the list.
+    pub(in crate::domain) fn matching_packed(
+        list: &str,
+        start_of: impl Fn(usize) -> Stamp,
+        name: &str,
+        latest: Stamp,
+    ) -> Vec<SubscriptionOptions> {
+        packed::select(list, |filter| topic::matches(filter, name))
+            .filter_map(|(position, (_, options))| (start_of(position) <= latest).then_some(options))
+            .collect()
+    }
+
     fn of(&self, position: usize, filter: &str) -> Stamp {
         match &self.0 {
             Stamps::InOrder(stamps) => stamps[position],
@@ -62,9 +87,9 @@ impl SubscriptionStarts {
     /// The options of the subscriptions that match a topic name, and began no later than `latest`.
     pub fn matching(&self, list: &Subscriptions, name: &str, latest: Stamp) -> Vec<SubscriptionOptions> {
         match &self.0 {
-            Stamps::InOrder(stamps) => packed::select(list.packed(), |filter| topic::matches(filter, name))
-                .filter_map(|(position, (_, options))| (stamps[position] <= latest).then_some(options))
-                .collect(),
+            Stamps::InOrder(stamps) => {
+                Self::matching_packed(list.packed(), |position| stamps[position], name, latest)
+            }
             Stamps::ByFilter(stamps) => list
                 .matching(name)
                 .filter_map(|(filter, options)| (stamps[filter] <= latest).then_some(options))

@@ -77,9 +77,9 @@ impl DropLog {
                     "an output has dropped its oldest messages; see its key `queue`");
             }
             let Some(owner) = catalog.queue_owner(*address) else { continue };
-            let session = owner.id;
-            let login = owner.principal.id();
-            let client_id = owner.client_id.as_str();
+            let session = owner.id();
+            let login = owner.username();
+            let client_id = owner.client_id();
             if matches!(drops.reason, DropReason::Full | DropReason::Age) {
                 tracing::warn!(target: LOG_TARGET, %session, login, client_id, messages, limit,
                     "a queue has dropped its oldest messages; see device_queue and backend_queue");

@@ -215,7 +215,7 @@ fn missed_page(
 ) -> Vec<QueueCommand> {
     let id = QueueId::of(session);
     let catalog = turn.catalog();
-    let space = catalog.session(session).map(|session| session.principal.space());
+    let space = catalog.session_row(session).map(|row| row.principal().space());
     let restore = |value: &QueuedMessage| {
         let stored = stored_value(catalog, space.as_ref()?, value).filter(|stored| stored.at == value.at)?;
         let properties = stored.sendable_at(turn.now)?;

@@ -67,7 +67,7 @@ impl Requeuer {
             return Ok(retry);
         }
         let catalog = turn.catalog();
-        let space = session.and_then(|id| catalog.session(id)).map(|session| session.principal.space());
+        let space = session.and_then(|id| catalog.session_row(id)).map(|row| row.principal().space());
         let mut superseded = Discard::new(DropReason::Superseded, turn.now);
         let mut commands = Vec::new();
         let mut step = MaintenanceStep::Idle;

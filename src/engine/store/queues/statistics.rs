@@ -140,7 +140,7 @@ impl BacklogStatistics {
         // Outputs and their dead letters have separate gauges.
         let queue = queue.filter(|it| it.state.messages() > 0 && catalog.output_of_queue(id).is_none());
         let Some(queue @ Queue { state, .. }) = queue else { return };
-        let space = catalog.queue_owner(address).map(|owner| owner.principal.space());
+        let space = catalog.queue_owner(address).map(|owner| owner.principal().space());
         // This node's catalog may not have the queue's session or output yet.
         if space.is_none() && state.created > catalog.stamp() {
             self.changed.insert(id);

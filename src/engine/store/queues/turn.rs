@@ -49,8 +49,7 @@ pub(super) struct CheckedQueue<'a> {
 /// only for its first delivery. The catalog alone does not either, because the last acknowledgements of a closed
 /// connection arrive when it detaches.
 pub(super) fn is_connected(state: &QueueState, session: Option<SessionId>, catalog: &Catalog) -> bool {
-    state.node.is_some()
-        || session.and_then(|id| catalog.persistence(id)).is_some_and(|it| it.connection.is_some())
+    state.node.is_some() || session.and_then(|id| catalog.connection_of(id)).is_some()
 }
 
 /// The outcome of one check of a queue.
@@ -107,7 +106,8 @@ impl<'a> LeaderTurn<'a> {
             .shared_subscription(id.shared_subscription_id())
             .into_iter()
             .flat_map(|group| group.members.iter());
-        members.map(move |member| catalog.persistence(*member).map_or(Some(*member), |it| it.connection))
+        members
+            .map(move |member| if member.node == 0 { catalog.connection_of(*member) } else { Some(*member) })
     }
 
     /// Charges one step to the budget, and returns whether the budget covers the step.

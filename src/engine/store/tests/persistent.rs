@@ -208,8 +208,8 @@ fn pauses_and_postponed_sessions_read_back() {
         state.apply(index, command, &mut Vec::new()).unwrap();
     }
     let offline = |state: &Catalog| {
-        let mut all = state.all_persistent_sessions().filter_map(|it| state.persistence(it.id));
-        all.find(|it| it.left_at.is_some()).cloned().expect("a session is offline")
+        let mut all = state.all_persistent_sessions().filter_map(|it| state.persistence(it.id()));
+        all.find(|it| it.left_at.is_some()).expect("a session is offline").into_owned()
     };
     let from = offline(&state).left_at.unwrap();
     let pause = ExpiryPause { from, to: from.plus_seconds(2000) };

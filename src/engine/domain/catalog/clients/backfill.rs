@@ -71,7 +71,7 @@ impl Catalog {
         let Some(session) = self.session(session) else { return (Vec::new(), None) };
         let space = session.principal.space();
         let mut upcoming = Upcoming::new();
-        for cursor in self.cursors(session, backfill, settings.topics) {
+        for cursor in self.cursors(&session, backfill, settings.topics) {
             self.advance_cursor(cursor, &space, &backfill.after, &mut upcoming);
         }
         let (mut messages, mut bytes, mut after) = (Vec::new(), 0, None);

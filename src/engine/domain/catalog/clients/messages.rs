@@ -119,7 +119,7 @@ impl Catalog {
         input: SetPermanent,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
-        let tag = input.tag.filter(|tag| self.persistence(tag.publisher.session()).is_some());
+        let tag = input.tag.filter(|tag| self.has_persistent_session(tag.publisher.session()));
         if tag.is_some_and(|tag| self.seen.get(&tag.publisher.session()).is_some_and(|seen| seen.has(&tag))) {
             return Ok(());
         }

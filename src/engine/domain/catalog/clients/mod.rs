@@ -1,8 +1,9 @@
 //! Connected clients, and the messages that they store.
 //!
-//! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; [`monitoring`] and the packed [`activity`];
-//! stored [`messages`] in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`],
-//! [`entry_reads`] and [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
+//! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; the [`session_lookup`] that persistent
+//! sessions share, and an offline [`packed_session`]; [`monitoring`] and the packed [`activity`]; stored [`messages`]
+//! in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`], [`entry_reads`] and
+//! [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
 
 pub(super) mod activity;
 pub mod admission;
@@ -12,8 +13,10 @@ pub(super) mod message_scan;
 pub(super) mod message_table;
 pub(super) mod messages;
 pub(super) mod monitoring;
+pub(super) mod packed_session;
 mod resend;
 pub(super) mod retained;
+pub(super) mod session_lookup;
 pub(super) mod session_table;
 pub(super) mod sessions;
 pub(super) mod space_messages;

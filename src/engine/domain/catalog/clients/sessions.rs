@@ -5,6 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::admission::admitted;
+use super::session_lookup::SessionLookup;
 use crate::domain::catalog::command::{ChangeSubscriptions, LogPosition, OpenSession};
 use crate::domain::catalog::endings::ending_table::SweepScope;
 use crate::domain::catalog::entity::{Owner, Resource};
@@ -20,7 +21,7 @@ use crate::domain::fairness::SharedResource;
 use crate::domain::id::TokenId;
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::principal::{Principal, SpaceId};
-use crate::domain::session::{ClientName, CloseCause, DisplacementCause, Session, SessionId};
+use crate::domain::session::{ClientName, CloseCause, DisplacementCause, Persistence, Session, SessionId};
 use crate::domain::subscription::{
     SubscriptionEdit, SubscriptionLimits, SubscriptionOptions, Subscriptions, split_shared,
 };
@@ -73,7 +74,8 @@ impl Catalog {
             return Err(Rejection::IdTaken { resource: Resource::Session, id: input.id.to_string().into() });
         }
         self.end_session(input.id, CloseCause::Closed, Some(input.at), events);
-        let Opening { persistent, ended, displaced, taken_over } = self.plan_opening(&mut input)?;
+        let Opening { persistent, is_resumed, ended, displaced, taken_over } =
+            self.plan_opening(&mut input)?;
         self.check_clients(&input.principal, taken_over.len())?;
         let device_type = self.type_of(&input.principal);
         if device_type == DeviceType::User {
@@ -81,7 +83,7 @@ impl Catalog {
         }
         let space = input.principal.space();
         let replaces_session = ended.is_some() || displaced.is_some();
-        let adds_session = !replaces_session && persistent.is_some_and(|id| self.persistence(id).is_none());
+        let adds_session = !replaces_session && persistent.is_some() && !is_resumed;
         self.check_share(&space, SharedResource::Connections, taken_over.is_empty().into())?;
         self.check_share(&space, SharedResource::PersistentSessions, adds_session.into())?;
 
@@ -144,10 +146,10 @@ impl Catalog {
         // A live view must not affect the persistent session of a client with the same client ID.
         let is_client = !matches!(input.credential, CredentialReference::Token(_));
         let known = self.persistent.of_client(&input.principal, &input.client_id).filter(|_| is_client);
-        let mut opening = Opening { persistent: None, ended: known, displaced: None, taken_over: Vec::new() };
+        let mut opening = Opening { ended: known, ..Opening::default() };
         if let Some(request) = input.request.filter(|_| is_client) {
             if known.is_some_and(|known| self.resumes(known, &request, input.at)) {
-                opening.persistent = opening.ended.take();
+                (opening.persistent, opening.is_resumed) = (opening.ended.take(), true);
             } else if self.granted_expiry_s(&input.principal.space(), request.expiry_s) > 0 {
                 if input.client_id.is_empty() {
                     input.client_id = format!("auto-{}", request.queue).into();
@@ -163,7 +165,7 @@ impl Catalog {
             opening.taken_over.extend(self.sessions.with_client_id(principal, client_id));
             opening.taken_over.sort_unstable();
         } else {
-            let attached = known.and_then(|known| self.persistence(known)?.connection);
+            let attached = known.and_then(|known| self.connection_of(known));
             opening.taken_over.extend(self.sessions.of_client(principal, client_id).or(attached));
         }
         Ok(opening)
@@ -186,7 +188,7 @@ impl Catalog {
         taken_over: &[SessionId],
         displaced: Option<SessionId>,
     ) -> Result<(), Rejection> {
-        let displaced = displaced.and_then(|id| self.persistence(id)?.connection);
+        let displaced = displaced.and_then(|id| self.connection_of(id));
         let staying = self.sessions.unsorted_of_entity(&input.principal).filter(|it| {
             !it.is_view() && !self.is_ending(it) && !taken_over.contains(&it.id) && displaced != Some(it.id)
         });
@@ -228,15 +230,14 @@ impl Catalog {
         if !edit.is_empty() {
             let subscriptions = edit.result();
             let subscriptions = match is_persistent {
-                true => self.persistent.sessions.deduplicated(before.id, subscriptions),
+                true => self.persistent.deduplicated(before.id, subscriptions),
                 false => self.sessions.deduplicated(before.id, subscriptions),
             };
             let session = Arc::new(Session { subscriptions, ..Session::clone(&before) });
-            if is_persistent {
-                let now = self.next_stamp();
-                self.persistent
-                    .change(session.id, |it| it.subscribed.update(&edit, &session.subscriptions, now));
-                self.persistent.sessions.update(&session);
+            if let Some(known) = self.persistent.entry(session.id) {
+                let mut state = Persistence::clone(&known.1);
+                state.subscribed.update(&edit, &session.subscriptions, self.next_stamp());
+                self.persistent.replace(&known, (Arc::clone(&session), Arc::new(state)));
             } else {
                 self.sessions.update(&session);
             }
@@ -293,7 +294,7 @@ impl Catalog {
         for id in self.sessions.of_entity(principal) {
             self.end_session(id, CloseCause::Revoked, None, events);
         }
-        for id in self.persistent.sessions.of_entity(principal) {
+        for id in self.persistent.of_entity(principal) {
             self.end_persistent(id, CloseCause::Revoked, events);
         }
     }
@@ -432,9 +433,12 @@ impl Catalog {
 }
 
 /// The planned effects of opening a session.
+#[derive(Default)]
 struct Opening {
     /// The persistent session that the connection gets, old or new.
     persistent: Option<SessionId>,
+    /// Whether that session exists already.
+    is_resumed: bool,
     /// The client's own persistent session, if it ends.
     ended: Option<SessionId>,
     /// The persistent session that is evicted to stay within the quota.

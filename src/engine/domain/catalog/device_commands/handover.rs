@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::clients::admission::admitted;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;

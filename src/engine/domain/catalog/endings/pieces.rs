@@ -6,6 +6,7 @@ use rookery_thresholds::Threshold;
 
 use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
+use crate::domain::catalog::clients::session_lookup::{SessionLookup, SessionRow};
 use crate::domain::catalog::command::{LogPosition, OpenSession};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
@@ -123,23 +124,21 @@ impl Catalog {
     /// The next sessions of a sweep, and the ID at which it continues afterwards.
     fn next_piece(&self, sweep: &Sweep, ended_max: usize) -> (Vec<SessionId>, Option<SessionId>) {
         let (first, last) = (sweep.next, sweep.scope.ids().1);
-        let mut later = self.persistent.sessions.range(first, last).chain(self.sessions.range(first, last));
-        let covered = |session: &Arc<Session>| {
+        let mut later = self.persistent.rows(first, last).chain(self.sessions.rows(first, last));
+        let covered = |row: SessionRow<'_>| {
             let session = match sweep.scope {
-                SweepScope::RecoveredPartition(_) => {
-                    self.session(self.persistence(session.id)?.connection?)?
-                }
-                _ => session,
+                SweepScope::RecoveredPartition(_) => self.session(self.connection_of(row.id())?)?,
+                _ => row.session(),
             };
-            self.covers(sweep, session).then_some(session.id)
+            self.covers(sweep, &session).then_some(session.id)
         };
         let ids = later.by_ref().take(VISITED_AT_ONCE.get()).filter_map(covered).take(ended_max).collect();
-        (ids, later.next().map(|session| session.id))
+        (ids, later.next().map(SessionRow::id))
     }
 
     fn remove_if_ending(&mut self, id: SessionId, moment: Moment, events: &mut Vec<Event>) {
         let Some(session) = self.session(id).filter(|session| self.is_ending(session)) else { return };
-        let cause = self.sweep_cause(session).unwrap_or(CloseCause::Closed);
+        let cause = self.sweep_cause(&session).unwrap_or(CloseCause::Closed);
         if id.node == 0 {
             return self.end_persistent(id, cause, events);
         }

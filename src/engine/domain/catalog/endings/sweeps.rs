@@ -6,6 +6,7 @@ use rookery_thresholds::Threshold;
 
 use super::ENDED_AT_ONCE;
 use super::ending_table::{Sweep, SweepScope};
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
@@ -32,7 +33,7 @@ impl Catalog {
     /// Whether the session with this ID has a [`Self::sweep_cause`].
     #[inline]
     pub fn is_swept(&self, id: SessionId) -> bool {
-        self.has_sweeps() && self.session(id).is_some_and(|session| self.sweep_cause(session).is_some())
+        self.has_sweeps() && self.session(id).is_some_and(|session| self.sweep_cause(&session).is_some())
     }
 
     /// The swept connections of one shard. This visits all connections of the shard, so call it on a view.

@@ -3,19 +3,20 @@
 //! No record depends on the device indices, the operations or the stored messages. Each of these *sections* is
 //! therefore a job on a clone of the catalog, which the caller can give to another thread.
 //!
-//! Reading order: [`single`] records; [`runs`] of records, of [`certificates`], [`operations`] and [`messages`]; this
-//! file, which schedules them.
+//! Reading order: [`single`] records; [`runs`] of records, of [`certificates`], [`operations`], [`messages`] and
+//! [`persistent_sessions`]; this file, which schedules them.
 
 mod certificates;
 mod messages;
 mod operations;
+mod persistent_sessions;
 mod runs;
 mod single;
 
 use std::iter::Peekable;
 
 pub use self::runs::ImportError;
-use self::runs::{ActivityRun, activity, device, persistent_session, take_run};
+use self::runs::{ActivityRun, activity, device, take_run};
 use super::record::Record;
 use super::resources::device_table::DeviceRecords;
 use super::state::Catalog;
@@ -94,8 +95,8 @@ impl Loader {
             self.begin(Section::Messages, |catalog| catalog.load_messages(run))?;
         } else if let Some(run) = take_run(records, activity) {
             self.activities.push(run);
-        } else if let Some(run) = take_run(records, persistent_session) {
-            self.catalog.load_persistent(run)?;
+        } else if records.peek().is_some_and(persistent_sessions::is_persistent_session) {
+            self.catalog.load_persistent(records)?;
         } else {
             let Some((position, record)) = records.next() else { return Ok(false) };
             self.catalog.insert_record(record).map_err(ImportError::at(position))?;

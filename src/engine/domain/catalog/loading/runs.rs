@@ -22,8 +22,6 @@ use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::operation::{Operation, OperationMetadata, OperationResponse};
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::id::DeviceId;
-use crate::domain::queue::once::Seen;
-use crate::domain::session::{Persistence, Session};
 
 /// Why records do not form a valid catalog.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,8 +47,6 @@ pub(super) type Run<T> = Vec<(u64, T)>;
 
 pub(super) type ActivityRun = Run<(DeviceId, PackedActivity)>;
 
-type PersistentRecord = (Arc<Session>, Arc<Persistence>, Option<Arc<Seen>>);
-
 /// Takes records for as long as `select` accepts them; `None` if there is no such record.
 pub(super) fn take_run<T>(
     records: &mut Peekable<impl Iterator<Item = (u64, Record)>>,
@@ -72,11 +68,6 @@ pub(super) fn device(record: &Record) -> Option<Arc<Device>> {
 pub(super) fn activity(record: &Record) -> Option<(DeviceId, PackedActivity)> {
     let Record::Monitoring { device, monitoring, heard } = record else { return None };
     Some((device.clone(), PackedActivity::new(monitoring, *heard)))
-}
-
-pub(super) fn persistent_session(record: &Record) -> Option<PersistentRecord> {
-    let Record::PersistentSession { session, state, seen } = record else { return None };
-    Some((Arc::clone(session), Arc::clone(state), seen.clone()))
 }
 
 impl Catalog {
@@ -160,25 +151,6 @@ impl Catalog {
         run.into_iter().try_for_each(|(position, (id, activity))| {
             let changed = self.devices.change(&id, |record| record.activity = Some(activity));
             changed.ok_or_else(|| ImportError::at(position)(not_found(Resource::Device, id.as_str())))
-        })
-    }
-
-    pub(super) fn load_persistent(&mut self, mut run: Run<PersistentRecord>) -> Result<(), ImportError> {
-        let mut by_owner: Vec<_> = run.iter_mut().collect();
-        by_owner.sort_by_cached_key(|(_, (session, ..))| SmolStr::new(session.principal.id()));
-        for (position, (session, state, seen)) in by_owner {
-            self.link_persistent(Arc::make_mut(session), state).map_err(ImportError::at(*position))?;
-            self.seen.extend(seen.take().map(|seen| (session.id, seen)));
-        }
-        let (positions, entries): (Vec<_>, Vec<_>) = run
-            .into_iter()
-            .map(|(position, (session, state, _))| ((session.id, position), (session, state)))
-            .unzip();
-        self.persistent.load(entries).map_err(|duplicate| {
-            let last =
-                positions.iter().rfind(|(id, _)| *id == duplicate.id).map_or(0, |(_, position)| *position);
-            let id = duplicate.id.to_string().into();
-            ImportError::at(last)(Rejection::IdTaken { resource: Resource::Session, id })
         })
     }
 }

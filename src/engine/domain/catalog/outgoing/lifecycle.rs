@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::{SPOOL_BYTES_MAX, SpoolItem};
@@ -78,7 +79,7 @@ impl Catalog {
 
     /// Whether a registry's events go through the spool.
     pub(in crate::domain::catalog) fn queues_lifecycle(&self, space: &SpaceId) -> bool {
-        self.persistent.sessions.reads_lifecycle(space)
+        self.persistent.reads_lifecycle(space)
             || self.groups.sessions.reads_lifecycle(space) && self.has_queues(space)
             || self.outputs_of(space).any(|output| output.intake.has_lifecycle())
     }

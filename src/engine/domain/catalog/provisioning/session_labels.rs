@@ -43,8 +43,8 @@ impl Catalog {
     pub fn subscriber_labels(&self, session: &Session) -> LabelSource {
         let group = session.principal.device().and_then(|_| self.shared_subscription(session.id));
         let Some(group) = group else { return session.credential.labels().clone() };
-        let members = group.members.iter().filter_map(|id| self.session(*id));
-        let mut sources = members.map(|member| member.credential.labels());
+        let members: Vec<_> = group.members.iter().filter_map(|id| self.session(*id)).collect();
+        let mut sources = members.iter().map(|member| member.credential.labels());
         let first = sources.next().cloned().unwrap_or_default();
         sources.fold(first, LabelSource::intersect)
     }

@@ -16,6 +16,7 @@ use super::merge::merge_by_key;
 use super::orders::{DevicesByAge, DevicesByName};
 use super::page::PageError;
 use super::record_index::RecordIndex;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::entity::{Device, Registry};
 use crate::domain::catalog::state::Catalog;
 

@@ -3,6 +3,7 @@
 //! Each constant includes the index entries of its item. `tests/aging/cases/breakdown.py` compares the estimates with
 //! the heap.
 
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::memory_parts::{MemoryBreakdown, MemoryPart};
 
@@ -14,7 +15,10 @@ const CERTIFICATE_BYTES: u64 = 280;
 const RESTORABLE_CERTIFICATE_BYTES: u64 = 70;
 const PASSWORD_BYTES: u64 = 170;
 const SESSION_BYTES: u64 = 400;
-const PERSISTENT_SESSION_BYTES: u64 = 550;
+/// With a few subscriptions.
+const PACKED_SESSION_BYTES: u64 = 250;
+/// What a persistent session takes in addition while it is connected, or if it cannot be packed.
+const WHOLE_SESSION_BYTES: u64 = 350;
 /// With a small payload.
 const WILL_BYTES: u64 = 600;
 /// In addition to what the quota counts.
@@ -36,14 +40,15 @@ impl Catalog {
             (Credentials, self.restorable.len(), RESTORABLE_CERTIFICATE_BYTES),
             (Credentials, self.devices.password_count(), PASSWORD_BYTES),
             (Sessions, self.sessions.count(), SESSION_BYTES),
-            (Sessions, self.persistent.sessions.count(), PERSISTENT_SESSION_BYTES),
+            (Sessions, self.persistent.count(), PACKED_SESSION_BYTES),
+            (Sessions, self.persistent.whole_count(), WHOLE_SESSION_BYTES),
             (Sessions, self.wills.table.len(), WILL_BYTES),
             (OperationHistory, self.idempotency.len(), IDEMPOTENCY_KEY_BYTES),
         ] {
             parts.add(part, count as u64 * item_bytes);
         }
         parts.add(Devices, self.devices.device_bytes());
-        parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.sessions.topic_list_bytes());
+        parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.topic_list_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
         parts.add(StoredMessages, self.messages.memory_bytes());

@@ -1,5 +1,6 @@
 //! Read-only queries for sessions.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::page::{Page, PageRequest, PageToken};
-use crate::domain::catalog::clients::session_table::Sessions;
+use crate::domain::catalog::clients::session_lookup::{SessionLookup, SessionRow};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::id::FolderId;
 use crate::domain::principal::{Principal, SpaceId};
@@ -55,10 +56,8 @@ impl SessionFilter {
             && self.space.as_ref().is_none_or(|space| session.principal.space() == *space)
             && self.entity.as_ref().is_none_or(|entity| session.principal.id() == entity)
             && self.node.is_none_or(|node| session.id.node == node)
-            && (!self.is_offline || catalog.persistence(session.id).is_some_and(|it| it.connection.is_none()))
-            && session.client_id.starts_with(self.client_id_prefix.as_str())
-            && contains_in_any_case(&session.client_id, &self.client_id_part)
-            && self.client_id.as_ref().is_none_or(|client_id| session.client_id == *client_id)
+            && (!self.is_offline || catalog.is_offline(session.id))
+            && self.selects_client_id(&session.client_id)
             && self.address.is_none_or(|wanted| {
                 session.peer.is_some_and(|it| it.to_canonical() == wanted.to_canonical())
             })
@@ -67,50 +66,80 @@ impl SessionFilter {
             })
     }
 
+    fn selects_client_id(&self, client_id: &str) -> bool {
+        client_id.starts_with(self.client_id_prefix.as_str())
+            && contains_in_any_case(client_id, &self.client_id_part)
+            && self.client_id.as_ref().is_none_or(|wanted| wanted == client_id)
+    }
+
     /// The first `size` matches. A search by part of a client ID can end the page earlier.
     fn collect_page<'a>(
         &self,
-        candidates: impl Iterator<Item = &'a Arc<Session>>,
+        candidates: impl Iterator<Item = SessionRow<'a>>,
         catalog: &Catalog,
         size: usize,
     ) -> Page<Arc<Session>> {
         let visits_max = if self.client_id_part.is_empty() { usize::MAX } else { SEARCHED_PER_PAGE.get() };
         let token_after = |id: SessionId| PageToken::new(Timestamp::default(), &id.to_string());
         let (mut items, mut last_visited) = (Vec::<Arc<Session>>::new(), None);
-        for (visits, session) in candidates.enumerate() {
+        for (visits, row) in candidates.enumerate() {
             if visits == visits_max {
                 return Page { items, next: last_visited.map(token_after) };
             }
-            if self.selects(session, catalog) {
+            // A search unpacks only the sessions whose client ID matches.
+            if self.selects_client_id(row.client_id())
+                && let session = row.session()
+                && self.selects(&session, catalog)
+            {
                 if items.len() == size {
                     return Page { next: items.last().map(|last| token_after(last.id)), items };
                 }
-                items.push(Arc::clone(session));
+                items.push(session.into_owned());
             }
-            last_visited = Some(session.id);
+            last_visited = Some(row.id());
         }
         Page { items, next: None }
     }
 }
 
 impl Catalog {
-    /// Looks up a connection, a persistent session or a shared subscription by its session ID.
-    pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
+    /// Looks up a connection, a persistent session or a shared subscription by its session ID. Unpacks a copy of an
+    /// offline session.
+    #[inline]
+    pub fn session(&self, id: SessionId) -> Option<Cow<'_, Arc<Session>>> {
+        self.session_row(id).map(SessionRow::session)
+    }
+
+    /// As [`Self::session`], for callers that need only a few fields.
+    pub fn session_row(&self, id: SessionId) -> Option<SessionRow<'_>> {
         match id.node {
-            0 if id.is_shared_subscription() => self.groups.sessions.get(id),
-            0 => self.persistent.sessions.get(id),
-            _ => self.sessions.get(id),
+            0 if id.is_shared_subscription() => self.groups.sessions.row(id),
+            0 => self.persistent.row(id),
+            _ => self.sessions.row(id),
         }
+    }
+
+    /// The session of a connection; `None` for any other ID.
+    pub fn connection(&self, id: SessionId) -> Option<&Arc<Session>> {
+        self.sessions.get(id)
     }
 
     /// The session that holds the subscriptions of a connection: its persistent one, or else its own.
     pub fn subscriber_of(&self, connection: SessionId) -> Option<&Arc<Session>> {
-        self.session(self.persistent_session_of(connection).unwrap_or(connection))
+        match self.persistent_session_of(connection) {
+            Some(id) => self.persistent.get_connected(id).map(|(session, _)| session),
+            None => self.connection(connection),
+        }
     }
 
     /// All persistent sessions, sorted by ID.
-    pub fn all_persistent_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
-        self.persistent.sessions.iter()
+    pub fn all_persistent_sessions(&self) -> impl Iterator<Item = SessionRow<'_>> {
+        self.persistent.rows(SessionId::first_of(0), SessionId::last_of(0))
+    }
+
+    /// Whether a persistent session exists and has no connection.
+    fn is_offline(&self, id: SessionId) -> bool {
+        self.connection_of(id).is_none() && self.has_persistent_session(id)
     }
 
     /// How many persistent sessions have no connection.
@@ -120,7 +149,7 @@ impl Catalog {
 
     /// The number of persistent sessions in a topic space.
     pub fn persistent_sessions_of_space_count(&self, space: &SpaceId) -> u64 {
-        self.persistent.sessions.count_of_space(space)
+        self.persistent.count_of_space(space)
     }
 
     /// The session that a new connection with this identity and client ID would take over (U-M6).
@@ -141,19 +170,19 @@ impl Catalog {
 
     /// Like [`Self::sessions`], but lists persistent sessions, online or offline. They belong to no node.
     pub fn persistent_sessions(&self, filter: &SessionFilter, page: &PageRequest) -> Page<Arc<Session>> {
-        self.select_sessions(&self.persistent.sessions, filter, page)
+        self.select_sessions(&self.persistent, filter, page)
     }
 
-    fn select_sessions<State: Clone>(
+    fn select_sessions(
         &self,
-        table: &Sessions<State>,
+        table: &impl SessionLookup,
         filter: &SessionFilter,
         page: &PageRequest,
     ) -> Page<Arc<Session>> {
         let after = page.after.as_ref().and_then(|token| SessionId::parse(&token.id));
         let is_later = |id: SessionId| after.is_none_or(|after| id > after);
         let collect = |ids: Vec<SessionId>| {
-            let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.get(id));
+            let sessions = ids.into_iter().filter(|id| is_later(*id)).filter_map(|id| table.row(id));
             filter.collect_page(sessions, self, page.size)
         };
         // The index by owner is not in the order of IDs, so each page sorts all of the owner's sessions. Above this
@@ -161,7 +190,7 @@ impl Catalog {
         let sorted_max = page.size.saturating_mul(table.count()).isqrt();
         match (filter.entity.as_ref().map(|id| self.principal(id)), &filter.space) {
             (Some(None), _) => Page { items: Vec::new(), next: None },
-            (Some(Some(entity)), _) if table.unsorted_of_entity(&entity).nth(sorted_max).is_none() => {
+            (Some(Some(entity)), _) if table.rows_of_entity(&entity).nth(sorted_max).is_none() => {
                 collect(table.of_entity(&entity))
             }
             (None, Some(space)) if table.count_of_space(space) <= sorted_max as u64 => {
@@ -174,7 +203,7 @@ impl Catalog {
                 if first > last {
                     return Page { items: Vec::new(), next: None };
                 }
-                let sessions = table.range(first, last).filter(|session| is_later(session.id));
+                let sessions = table.rows(first, last).filter(|row| is_later(row.id()));
                 filter.collect_page(sessions, self, page.size)
             }
         }
@@ -204,8 +233,7 @@ impl Catalog {
         let end = subscribers.partition_point(|(id, _)| id.node == 0 && !id.is_shared_subscription());
         let (persistent, others) = subscribers.split_at(end);
         let mut online: Vec<_> = if persistent.len() <= self.persistent.connected_count() {
-            let is_connected = |id| self.persistence(id).is_some_and(|it| it.connection.is_some());
-            persistent.iter().copied().filter(|(id, _)| is_connected(*id)).collect()
+            persistent.iter().copied().filter(|(id, _)| self.connection_of(*id).is_some()).collect()
         } else {
             let position = |id| persistent.binary_search_by_key(&id, |(listed, _)| *listed).ok();
             self.persistent.connected().filter_map(position).map(|position| persistent[position]).collect()

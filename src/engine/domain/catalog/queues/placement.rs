@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::spool_table::Spool;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::endings::ending_table::SweepScope;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::state::Catalog;
@@ -47,7 +48,7 @@ impl Catalog {
     pub fn sessions_of_partition(&self, partition: u16) -> impl Iterator<Item = SessionId> {
         let first = SessionId { shard: partition, ..SessionId::first_of(0) };
         let last = SessionId { shard: partition, ..SessionId::last_of(0) };
-        self.persistent.sessions.range(first, last).map(|it| it.id)
+        self.persistent.rows(first, last).map(|it| it.id())
     }
 
     /// Sets the number of partitions, unless it is already set.
@@ -98,7 +99,7 @@ impl Catalog {
         for id in self.sessions_of_partition(partition).collect::<Vec<_>>() {
             if is_empty {
                 self.end_persistent(id, CloseCause::QueueLost, events);
-            } else if let Some(connection) = self.persistence(id).and_then(|it| it.connection) {
+            } else if let Some(connection) = self.connection_of(id) {
                 self.end_session(connection, CloseCause::QueueLost, None, events);
             }
         }

@@ -2,7 +2,7 @@
 
 use rookery_thresholds::Threshold;
 
-use crate::domain::catalog::clients::session_table::count_down;
+use crate::domain::catalog::clients::session_lookup::count_down;
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;

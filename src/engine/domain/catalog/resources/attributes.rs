@@ -16,7 +16,7 @@ use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueLimits;
 use crate::domain::refused_publish::RefusedPublish;
-use crate::domain::session::{Session, SessionId};
+use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::topic_settings::TopicSettings;
 
@@ -112,12 +112,11 @@ impl Catalog {
     /// The queue limits of a persistent session, or the combined limits of a shared subscription's queues. `None` if
     /// the session has ended.
     pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
-        let Session { principal, device_type, .. } =
-            &**self.session(session).filter(|_| session.node == 0)?;
+        let (principal, device_type) = self.session_row(session).filter(|_| session.node == 0)?.owner();
         let settings = self.session_settings(&principal.space())?;
-        Some(match principal {
+        Some(match *principal {
             Principal::Registry(_) => settings.backend_queue,
-            Principal::Device { .. } if *device_type == DeviceType::Service => settings.backend_queue,
+            Principal::Device { .. } if device_type == DeviceType::Service => settings.backend_queue,
             Principal::Broker(_) if session.is_shared_subscription() => settings.backend_queue,
             Principal::Device { .. } | Principal::Broker(_) => settings.device_queue,
         })

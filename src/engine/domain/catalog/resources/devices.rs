@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::command::{CreateDevice, UpdateDevice};
 use crate::domain::catalog::entity::{Device, Owner, Resource, TopicAliases};
 use crate::domain::catalog::event::Event;

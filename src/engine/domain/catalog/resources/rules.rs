@@ -1,10 +1,12 @@
 //! The topic rules of registries.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::Changed;
 use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::command::SetRules;
 use crate::domain::catalog::entity::{Device, RegistryRules};
 use crate::domain::catalog::event::Event;
@@ -141,7 +143,7 @@ impl Catalog {
     pub fn rules_still_allow(&self, session: SessionId, topic: &str) -> bool {
         self.session(session).is_some_and(|it| {
             topic.starts_with('$') && !it.device_type.is_application()
-                || self.may_read(&it.principal, &self.subscriber_labels(it), it.client_id_value(), topic)
+                || self.may_read(&it.principal, &self.subscriber_labels(&it), it.client_id_value(), topic)
         })
     }
 
@@ -151,12 +153,12 @@ impl Catalog {
         &self,
         registry: &RegistryId,
         device: Option<&DeviceId>,
-    ) -> impl Iterator<Item = &Arc<Session>> {
+    ) -> impl Iterator<Item = Cow<'_, Arc<Session>>> {
         let ids = self
             .sessions
             .of_registry(registry, device)
             .into_iter()
-            .chain(self.persistent.sessions.of_registry(registry, device))
+            .chain(self.persistent.of_registry(registry, device))
             .chain(self.groups.sessions.of_registry(registry, device));
         let sessions = ids.filter_map(|id| self.session(id));
         sessions.filter(|session| session.principal.device().is_some())

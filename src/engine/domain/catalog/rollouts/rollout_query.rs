@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::Rejection;

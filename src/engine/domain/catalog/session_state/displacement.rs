@@ -4,6 +4,7 @@
 //! about the candidates, and puts its choice into the command.
 
 use super::shared_subscription_table::SharedSubscription;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::Limit;
@@ -44,14 +45,14 @@ impl Catalog {
             .map(|(since, session)| DisplacementCandidate { session, offline_since: Some(since) })
             .collect();
         if found.is_empty() && !has_keep_alive && limit == Limit::SessionsPerDevice {
-            let mut connected = self.persistent.sessions.of_entity(principal);
+            let mut connected = self.persistent.of_entity(principal);
             connected.sort_by_key(|id| self.persistence(*id).map(|it| it.attached));
             connected.truncate(CANDIDATES_MAX);
             found.extend(
                 connected.into_iter().map(|session| DisplacementCandidate { session, offline_since: None }),
             );
         }
-        found.sort_by_key(|it| self.session(it.session).is_some_and(|it| !it.subscriptions.is_empty()));
+        found.sort_by_key(|it| self.persistent.row(it.session).is_some_and(|it| it.has_subscriptions()));
         found
     }
 
@@ -67,7 +68,7 @@ impl Catalog {
         first(chosen.and_then(|it| Some((it.offline_since?, it.session))))
             .or_else(|| first(None))
             .or(connected
-                .filter(|id| self.persistent.sessions.get(*id).is_some_and(|it| it.principal == *principal)))
+                .filter(|id| self.persistent.row(*id).is_some_and(|it| *it.principal() == *principal)))
     }
 
     /// The offline member that makes room in a full shared subscription. A member with only shared subscriptions has no
@@ -90,7 +91,7 @@ impl Catalog {
         cause: DisplacementCause,
         events: &mut Vec<Event>,
     ) {
-        let Some(session) = self.persistent.sessions.get(id).cloned() else { return };
+        let Some((session, _)) = self.persistent.entry(id) else { return };
         self.end_persistent(id, CloseCause::TakenOver { by }, events);
         events.push(Event::SessionDisplaced { session, by, cause });
     }

@@ -4,11 +4,12 @@
 //! only records an [`ExpiryCap`], and each following tick rewrites a bounded number of sessions. The cap is replicated
 //! state, so any leader continues the work. Until a session is rewritten, readers apply the cap themselves.
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
 use rookery_thresholds::Threshold;
 
 use super::persistent_table::ExpiryCap;
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::{Persistence, SessionId};
@@ -22,12 +23,12 @@ const CAPS_PER_SPACE_MAX: usize = 16;
 
 impl Catalog {
     /// As [`Self::persistence`], with an expiry that includes the caps that have not reached the session yet.
-    pub fn capped_persistence(&self, id: SessionId) -> Option<Arc<Persistence>> {
-        let mut state = Arc::clone(self.persistence(id)?);
+    pub fn capped_persistence(&self, id: SessionId) -> Option<Cow<'_, Persistence>> {
+        let mut state = self.persistence(id)?;
         if self.has_expiry_caps() {
-            let caps = self.persistent.caps.get(&self.persistent.sessions.get(id)?.principal.space());
+            let caps = self.persistent.caps.get(&self.persistent.row(id)?.principal().space());
             for cap in caps.into_iter().flatten() {
-                cap.apply_to(Arc::make_mut(&mut state));
+                cap.apply_to(state.to_mut());
             }
         }
         Some(state)
@@ -67,11 +68,11 @@ impl Catalog {
     pub(super) fn advance_expiry_caps(&mut self) {
         let Some((space, mut caps)) = self.persistent.caps.get_min().cloned() else { return };
         let cap = caps.remove(0);
-        let mut later = self.persistent.sessions.range(cap.next, SessionId::last_of(0));
-        let of_space = later.by_ref().take(CAPPED_AT_ONCE.get()).filter(|it| it.principal.space() == space);
-        let ids: Vec<SessionId> = of_space.map(|session| session.id).collect();
+        let mut later = self.persistent.rows(cap.next, SessionId::last_of(0));
+        let of_space = later.by_ref().take(CAPPED_AT_ONCE.get()).filter(|it| it.principal().space() == space);
+        let ids: Vec<SessionId> = of_space.map(|session| session.id()).collect();
         if let Some(session) = later.next() {
-            caps.insert(0, ExpiryCap { next: session.id, ..cap });
+            caps.insert(0, ExpiryCap { next: session.id(), ..cap });
         }
         drop(later);
         for id in ids {
@@ -85,7 +86,7 @@ impl Catalog {
     }
 
     fn cap_all_sessions(&mut self, space: &SpaceId, cap: ExpiryCap) {
-        for id in self.persistent.sessions.of_space(space) {
+        for id in self.persistent.of_space(space) {
             self.persistent.change(id, |state| cap.apply_to(state));
         }
     }

@@ -3,20 +3,20 @@
 //! A persistent session holds the subscriptions, and its connection is an ordinary session without any. A takeover,
 //! revocation or node failure therefore ends only the connection.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::command::{LogPosition, OpenSession, SessionRequest};
 use crate::domain::catalog::endings::ENDED_AT_ONCE;
 use crate::domain::catalog::entity::Resource;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
-use crate::domain::catalog::queries::query::owner_of;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::{Catalog, not_found};
-use crate::domain::credential::{CredentialReference, Password};
 use crate::domain::placement::{home, running_partition};
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueueAddress;
@@ -32,9 +32,25 @@ const TICK_ITEMS_MAX: Threshold = Threshold::new(10_000, 8);
 const EXPIRED_AT_ONCE: Threshold = Threshold::new(2_000, 2);
 
 impl Catalog {
-    /// The connection and expiry state of a persistent session; `None` for any other ID.
-    pub fn persistence(&self, id: SessionId) -> Option<&Arc<Persistence>> {
+    /// The connection and expiry state of a persistent session; `None` for any other ID. Unpacks a copy if the session
+    /// is offline.
+    pub fn persistence(&self, id: SessionId) -> Option<Cow<'_, Persistence>> {
         self.persistent.state(id)
+    }
+
+    /// Whether a persistent session has this ID.
+    pub fn has_persistent_session(&self, id: SessionId) -> bool {
+        self.persistent.row(id).is_some()
+    }
+
+    /// As [`Self::persistence`], but `None` if the session is offline, so that nothing is unpacked.
+    pub fn connected_persistence(&self, id: SessionId) -> Option<&Persistence> {
+        self.persistent.get_connected(id).map(|(_, state)| &**state)
+    }
+
+    /// The connection of a persistent session; `None` if the session is offline, and for any other ID.
+    pub fn connection_of(&self, persistent: SessionId) -> Option<SessionId> {
+        self.connected_persistence(persistent)?.connection
     }
 
     /// The persistent session that a connection is attached to.
@@ -50,8 +66,8 @@ impl Catalog {
     /// The options of the subscriptions that match a topic name and began no later than `latest`, for a persistent
     /// session or a shared subscription with queues.
     pub fn subscribed_by(&self, id: SessionId, name: &str, latest: Stamp) -> Vec<SubscriptionOptions> {
-        if let Some((session, state)) = self.persistent.sessions.entry(id) {
-            return state.subscribed.matching(&session.subscriptions, name, latest);
+        if !id.is_shared_subscription() {
+            return self.persistent.subscribed_by(id, name, latest);
         }
         let group =
             self.shared_subscription(id).filter(|it| it.queued_since.is_some_and(|since| since <= latest));
@@ -103,7 +119,7 @@ impl Catalog {
                 self.persistent.first_due(&self.running_time).filter(|(at, _)| *at <= now)
             {
                 self.persistent.change(id, |it| it.left_at = it.left_at.or(Some(now)));
-                if self.has_expired(id, now) {
+                if self.capped_persistence(id).is_some_and(|it| self.has_expired(&it, now)) {
                     self.end_persistent(id, CloseCause::Closed, events);
                     expired += 1;
                     if expired == EXPIRED_AT_ONCE.get() && self.has(Gate::PACED_EXPIRY) {
@@ -119,11 +135,9 @@ impl Catalog {
     }
 
     /// Whether the client has been offline for the session's expiry interval, in running time.
-    fn has_expired(&self, id: SessionId, now: Timestamp) -> bool {
-        let end = self.capped_persistence(id).and_then(|it| {
-            let postponed = it.postponed_until().map(|until| self.running_time.date_of(until));
-            postponed.or_else(|| Some(self.running_time.deadline(it.left_at?, it.expiry_s)))
-        });
+    fn has_expired(&self, state: &Persistence, now: Timestamp) -> bool {
+        let postponed = state.postponed_until().map(|until| self.running_time.date_of(until));
+        let end = postponed.or_else(|| Some(self.running_time.deadline(state.left_at?, state.expiry_s)));
         end.is_some_and(|at| at <= now)
     }
 
@@ -144,8 +158,8 @@ impl Catalog {
         now: Timestamp,
     ) -> bool {
         // A session with expiry 0 ends with the connection that is about to be taken over.
-        let outlasts = self.capped_persistence(known).is_some_and(|it| it.expiry_s > 0);
-        !request.clean_start && outlasts && !self.has_expired(known, now)
+        !request.clean_start
+            && self.capped_persistence(known).is_some_and(|it| it.expiry_s > 0 && !self.has_expired(&it, now))
     }
 
     /// The identifier of a new persistent session.
@@ -158,9 +172,9 @@ impl Catalog {
         let preferred = home(&input.principal, &input.client_id, count);
         let partition = running_partition(preferred, count, request.stopped_partitions, request.queue.0);
         let id = QueueAddress { partition, queue: request.queue }.session();
-        match self.persistence(id) {
-            Some(_) => Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() }),
-            None => Ok(id),
+        match self.has_persistent_session(id) {
+            true => Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() }),
+            false => Ok(id),
         }
     }
 
@@ -187,25 +201,15 @@ impl Catalog {
         expiry_s: u32,
         events: &mut Vec<Event>,
     ) {
-        let known = self.persistent.sessions.entry(id).cloned();
+        let known = self.persistent.entry(id);
         let mut session = Session { id, epoch: 0, ..connection.clone() };
         let mut subscribed = SubscriptionStarts::default();
         if let Some((before, state)) = &known {
             session.opened_at = before.opened_at;
-            session.subscriptions = before.subscriptions.clone();
+            session.subscriptions = self.persistent.deduplicated(id, before.subscriptions.clone());
             subscribed = state.subscribed.clone();
         }
-        match known.as_ref().filter(|(before, _)| before.credential == session.credential) {
-            Some((before, _)) => session.credential = before.credential.clone(),
-            None => {
-                let passwords = self.login(session.principal.id()).map(|login| login.passwords);
-                share_password_id(&mut session, passwords.unwrap_or_default());
-            }
-        }
-        // Most devices wake with the same address and credential as before.
-        let unchanged = known.as_ref().map(|(before, _)| before).filter(|before| ***before == session);
-        let (session, attached) =
-            (unchanged.cloned().unwrap_or_else(|| Arc::new(session)), self.next_stamp());
+        let (session, attached) = (Arc::new(session), self.next_stamp());
         let state = Persistence {
             expiry_s,
             connection: Some(connection.id),
@@ -214,13 +218,10 @@ impl Catalog {
             postponed_from: None,
             subscribed,
         };
-        if known.is_none() {
-            self.persistent.insert(Arc::clone(&session), Arc::new(state));
-        } else {
-            self.persistent.replace_state(&session, state);
-            if unchanged.is_none() {
-                self.persistent.sessions.update(&session);
-            }
+        let entry = (Arc::clone(&session), Arc::new(state));
+        match &known {
+            Some(before) => self.persistent.replace(before, entry),
+            None => self.persistent.insert(entry),
         }
         // The index records whether each subscriber supports properties, so a new MQTT version requires reindexing.
         // So do different claims, which change the permissions.
@@ -242,11 +243,15 @@ impl Catalog {
         at: Option<Timestamp>,
         events: &mut Vec<Event>,
     ) {
-        self.persistent.change(id, |it| (it.connection, it.left_at) = (None, at));
-        if self.capped_persistence(id).is_some_and(|it| it.expiry_s == 0) {
+        // Read the session first, because the change packs it.
+        let Some(before) = self.persistent.entry(id) else { return };
+        let is_over = self.capped_persistence(id).is_some_and(|it| it.expiry_s == 0);
+        let state = Persistence { connection: None, left_at: at, ..Persistence::clone(&before.1) };
+        self.persistent.replace(&before, (Arc::clone(&before.0), Arc::new(state)));
+        if is_over {
             self.end_persistent(id, CloseCause::Closed, events);
-        } else if let Some(session) = self.persistent.sessions.get(id).cloned() {
-            self.attachment_changed(session, events);
+        } else {
+            self.attachment_changed(before.0, events);
         }
     }
 
@@ -272,38 +277,8 @@ impl Catalog {
         id: SessionId,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
-        self.persistence(id).ok_or_else(|| not_found(Resource::Session, &id.to_string()))?;
+        self.persistent.row(id).ok_or_else(|| not_found(Resource::Session, &id.to_string()))?;
         self.end_persistent(id, CloseCause::Deleted, events);
         Ok(())
-    }
-
-    /// Checks that the owner, partition and connection of a persistent session from a snapshot exist. Its credential
-    /// need not exist, because removing a credential ends only the connection.
-    pub(in crate::domain::catalog) fn link_persistent(
-        &self,
-        session: &mut Session,
-        state: &Persistence,
-    ) -> Result<(), Rejection> {
-        let (id, principal) = (session.id, &session.principal);
-        let login = self.login(principal.id()).filter(|login| login.principal == *principal);
-        if login.is_none() && self.sweep_cause(session).is_none() {
-            return Err(not_found(owner_of(principal).resource(), principal.id()));
-        }
-        let is_valid = QueueAddress::of(id).is_some_and(|address| address.partition < self.partition_count())
-            && state.connection.is_none_or(|connection| self.sessions.get(connection).is_some());
-        if !is_valid {
-            return Err(Rejection::IdTaken { resource: Resource::Session, id: id.to_string().into() });
-        }
-        share_password_id(session, login.map(|login| login.passwords).unwrap_or_default());
-        Ok(())
-    }
-}
-
-/// Makes a session refer to the catalog's copy of its password's ID. Imported IDs are too long to be stored inline.
-fn share_password_id(session: &mut Session, passwords: &[Password]) {
-    if let CredentialReference::Password(id) = &mut session.credential
-        && let Some(password) = passwords.iter().find(|password| password.id == *id)
-    {
-        id.clone_from(&password.id);
     }
 }

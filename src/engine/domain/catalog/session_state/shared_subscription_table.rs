@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::domain::catalog::clients::session_table::{Sessions, count_down};
+use crate::domain::catalog::clients::session_lookup::{SessionLookup, count_down};
+use crate::domain::catalog::clients::session_table::Sessions;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::stamp::Stamp;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::shared_subscription_table::SharedSubscription;
+use crate::domain::catalog::clients::session_lookup::SessionRow;
 use crate::domain::catalog::entity::Resource;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::Rejection;
@@ -80,8 +81,9 @@ impl Catalog {
     }
 
     /// The persistent session or shared subscription that owns a queue.
-    pub fn queue_owner(&self, address: QueueAddress) -> Option<&Arc<Session>> {
-        self.session(address.session()).or_else(|| self.session(address.queue.shared_subscription_id()))
+    pub fn queue_owner(&self, address: QueueAddress) -> Option<SessionRow<'_>> {
+        self.session_row(address.session())
+            .or_else(|| self.session_row(address.queue.shared_subscription_id()))
     }
 
     /// Whether a space has persistent sessions, shared subscriptions with queues, or outputs.

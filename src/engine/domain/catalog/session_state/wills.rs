@@ -157,7 +157,7 @@ impl Catalog {
     }
 
     fn delay_s(&self, will: &PendingWill) -> u32 {
-        if will.session.is_some_and(|id| self.persistence(id).is_some()) { will.will.delay_s } else { 0 }
+        if will.session.is_some_and(|id| self.has_persistent_session(id)) { will.will.delay_s } else { 0 }
     }
 
     /// Begins the delay of a will whose connection has ended, or publishes one whose delay is over.

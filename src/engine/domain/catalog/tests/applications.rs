@@ -93,7 +93,7 @@ fn finish_index(fixture: &mut Fixture) {
 }
 
 fn stored(catalog: &Catalog) -> Vec<String> {
-    let session = catalog.session(id(1, 0)).unwrap();
+    let session = catalog.connection(id(1, 0)).unwrap();
     let found = catalog.stored_for_application(session, STATES, TopicOptions::default(), 2);
     found.iter().map(|it| it.topic.to_string()).collect()
 }
@@ -250,7 +250,7 @@ fn hiding_command_replies_takes_two_exceptions() {
 fn permissions_apply_before_the_limit_of_monitoring_messages() {
     let mut fixture = homes(3);
     set_rules(&mut fixture, vec![rule("user", &[], &["$monitoring/[owner={id}]/json"])]);
-    let session = fixture.catalog.session(id(1, 0)).unwrap();
+    let session = fixture.catalog.connection(id(1, 0)).unwrap();
     let found =
         fixture.catalog.monitored_by_application(session, "$monitoring/+/json", TopicOptions::default(), 2);
     assert_eq!(found, [DeviceId::new("pump"), DeviceId::new("pump-1")]);

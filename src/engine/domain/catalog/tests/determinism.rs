@@ -272,7 +272,7 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
             Command::DiscardSpooled(catalog.newest_spooled().into_iter().collect())
         }
         Step::Duty(0) => Command::SpoolTaken(vec![(now.seconds() as u16 % 2, catalog.stamp())]),
-        Step::Duty(1) => Command::DeleteSession { id: catalog.all_persistent_sessions().next()?.id },
+        Step::Duty(1) => Command::DeleteSession { id: catalog.all_persistent_sessions().next()?.id() },
         Step::Duty(2) => {
             let hosts = hosts(1 + now.seconds() as u32 % 2);
             let size = PlanSize { partitions: catalog.partition_count(), replicas: 3 };
@@ -431,8 +431,9 @@ proptest! {
         let again = run(&steps);
         prop_assert_eq!(&fixture.catalog, &again.catalog);
         prop_assert_eq!(&fixture.events, &again.events);
-        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.all_persistent_sessions()).chain(fixture.catalog.shared_subscriptions().map(|group| &group.session));
-        let sessions = sessions.map(|session| (session.id, Arc::clone(session)));
+        let sessions = fixture.catalog.all_sessions().chain(fixture.catalog.shared_subscriptions().map(|group| &group.session)).cloned();
+        let persistent = fixture.catalog.all_persistent_sessions().map(|row| row.session().into_owned());
+        let sessions = sessions.chain(persistent).map(|session| (session.id, session));
         prop_assert_eq!(sessions_from_events(&fixture.events), sessions.collect());
         // Tables and every index, rebuilt from the records alone.
         let rebuilt = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records());

@@ -1,17 +1,19 @@
 //! Tests that the work of a command or query does not grow with the fleet.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use crate::domain::catalog::session_state::expiry_caps::CAPPED_AT_ONCE;
 use crate::domain::catalog::{
-    Catalog, ChangeSubscriptions, Command, Device, DeviceDirectory, DeviceSearch, LastSeen, Operation,
-    PageRequest, SessionFilter, StoredMessage,
+    Catalog, ChangeSubscriptions, Command, Device, DeviceDirectory, DeviceSearch, ImportError, LastSeen,
+    Operation, PageRequest, Record, SessionFilter, SessionRow, StoredMessage,
 };
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::monitoring::MonitoringRecord;
+use crate::domain::principal::Principal;
 use crate::domain::queue::state::Queue;
-use crate::domain::session::{Persistence, Session};
-use crate::domain::sleeping_fleet::{BROADCAST, EXPIRY_S, SleepingFleet, at};
+use crate::domain::session::{Persistence, Session, SessionId};
+use crate::domain::sleeping_fleet::{BROADCAST, EXPIRY_S, PARTITIONS, SleepingFleet, at, connection};
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
 
@@ -76,7 +78,7 @@ fn a_lowered_expiry_holds_before_the_ticks_reach_a_session_and_after_it_is_raise
     let fresh = disabled.wake(0, 0);
     disabled.disconnect(0, 0);
     tick_until_idle(&mut disabled, 0);
-    assert!(disabled.catalog.all_persistent_sessions().map(|it| it.id).eq([fresh]));
+    assert!(disabled.catalog.all_persistent_sessions().map(|it| it.id()).eq([fresh]));
     assert_ne!(fresh, disabled.sessions[0]);
 }
 
@@ -183,9 +185,62 @@ fn the_records_of_a_device_stay_within_their_size_classes() {
 }
 
 #[test]
-fn sessions_share_equal_subscriptions_even_after_a_snapshot() {
+fn only_offline_sessions_are_packed_even_after_a_snapshot() {
     let mut fleet = SleepingFleet::new(40, QoS::AtLeastOnce);
+    let asleep = fleet.catalog.session(fleet.sessions[7]).unwrap().into_owned();
     fleet.wake(7, 1);
+    let restored = Catalog::from_records(fleet.catalog.stamp(), fleet.catalog.records()).unwrap();
+    assert!(restored == fleet.catalog, "an outdated row makes no difference");
+    for catalog in [&fleet.catalog, &restored] {
+        let whole = catalog.all_persistent_sessions().filter(|row| matches!(row, SessionRow::Whole(_)));
+        assert!(whole.map(SessionRow::id).eq([asleep.id]));
+        assert_eq!(catalog.all_persistent_sessions().count(), 40);
+    }
+    fleet.disconnect(7, 2);
+    assert!(matches!(fleet.catalog.session(asleep.id), Some(Cow::Owned(it)) if it == asleep));
+    assert_eq!(fleet.catalog.persistence(asleep.id).unwrap().left_at, Some(at(2)));
+}
+
+#[test]
+fn a_persistent_session_that_contradicts_other_records_is_rejected() {
+    let mut fleet = SleepingFleet::new(3, QoS::AtLeastOnce);
+    fleet.wake(1, 0);
+    let records: Vec<_> = fleet.catalog.records().collect();
+    let last = records.iter().rposition(|it| matches!(it, Record::PersistentSession { .. })).unwrap();
+    let load = |session: Session, connection| {
+        let state =
+            Persistence { connection, ..fleet.catalog.persistence(fleet.sessions[0]).unwrap().into_owned() };
+        let mut records = records.clone();
+        records.insert(
+            last + 1,
+            Record::PersistentSession { session: session.into(), state: state.into(), seen: None },
+        );
+        Catalog::from_records(fleet.catalog.stamp(), records).map(|_| ())
+    };
+    let known = Session::clone(&fleet.catalog.session(fleet.sessions[0]).unwrap());
+    let id = SessionId { shard: PARTITIONS - 1, ..SessionId::last_of(0) };
+    let other = Session { id, client_id: "other".into(), ..known.clone() };
+    assert_eq!(load(other.clone(), None), Ok(()));
+    assert!(load(Session { id, ..known.clone() }, None).is_err(), "the same client");
+    for (session, connection) in [
+        (Session { id: known.id, ..other.clone() }, None),
+        (Session { id: SessionId { shard: PARTITIONS, ..id }, ..other.clone() }, None),
+        (Session { principal: Principal::Registry(RegistryId::new("gone")), ..other.clone() }, None),
+        (other.clone(), Some(connection(1))),
+        (other, Some(connection(2))),
+    ] {
+        let result = load(session, connection);
+        assert!(
+            matches!(result, Err(ImportError::Invalid { position, .. }) if position == last as u64 + 1),
+            "{result:?}"
+        );
+    }
+}
+
+#[test]
+fn connected_sessions_share_equal_subscriptions_even_after_a_snapshot() {
+    let mut fleet = SleepingFleet::new(40, QoS::AtLeastOnce);
+    (0..40).for_each(|device| _ = fleet.wake(device, 1));
     fleet.apply(Command::ChangeSubscriptions(SleepingFleet::subscription(
         7,
         "$me/device/#",
@@ -193,7 +248,8 @@ fn sessions_share_equal_subscriptions_even_after_a_snapshot() {
     )));
     let restored = Catalog::from_records(fleet.catalog.stamp(), fleet.catalog.records()).unwrap();
     for catalog in [fleet.catalog, restored] {
-        let lists = || catalog.all_persistent_sessions().map(|it| &it.subscriptions);
+        let lists =
+            || (0..40).map(|device| &catalog.subscriber_of(connection(device)).unwrap().subscriptions);
         let copies: HashSet<_> = lists().map(|list| list.iter().next().unwrap().0.as_ptr()).collect();
         assert!(copies.len() <= 3, "{} copies", copies.len());
         assert_eq!(lists().map(|list| list.len()).sum::<usize>(), 41);

@@ -6,6 +6,7 @@ use super::persistent::{at, keeping};
 use super::sessions::{EPOCH, id, open};
 use super::wills::will;
 use super::{Fixture, add_certificate, add_password, certificate, create_broker, device, owner};
+use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::endings::ENDED_AT_ONCE;
 use crate::domain::catalog::{
     Catalog, Change, CloseSession, Command, Event, LogPosition, OpenSession, PageRequest, Record,
@@ -251,7 +252,7 @@ fn a_deleted_broker_leaves_nothing_to_a_new_one_with_its_id() {
             assert_eq!(fixture.finish(Histories::new()), Histories::new());
         }
         let catalog = &fixture.catalog;
-        assert_eq!(catalog.all_sessions().chain(catalog.all_persistent_sessions()).count(), 0);
+        assert_eq!(catalog.all_sessions().count() + catalog.all_persistent_sessions().count(), 0);
         assert!(!catalog.has_wills() && !catalog.has_sweeps());
     }
 }

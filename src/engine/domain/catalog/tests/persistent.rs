@@ -122,10 +122,10 @@ fn a_subscription_keeps_its_stamp_until_it_is_removed() {
     let mut change = |added: &[&str], removed: &[&str]| {
         let added: Vec<_> = added.iter().map(|filter| (*filter, QoS::AtLeastOnce)).collect();
         fixture.change(id(1, 1), &added, removed, 9).unwrap();
-        let list = &fixture.catalog.session(session).unwrap().subscriptions;
+        let list = &fixture.catalog.subscriber_of(id(1, 1)).unwrap().subscriptions;
         let since = fixture
             .catalog
-            .persistence(session)
+            .connected_persistence(session)
             .unwrap()
             .subscribed
             .iter(list)

@@ -138,7 +138,7 @@ fn a_session_is_opened_in_the_epoch_of_its_node_only() {
         assert_eq!(fixture.apply(command), Err(Rejection::EpochOver { node }));
     }
     assert_eq!(fixture.open(id(1, 1), "d1", "c"), None);
-    let opened = Arc::clone(fixture.catalog.session(id(1, 1)).expect("open"));
+    let opened = Arc::clone(fixture.catalog.connection(id(1, 1)).expect("open"));
     assert_eq!(opened.principal.id(), "d1");
     assert!(opened.subscriptions.is_empty());
     assert_eq!(fixture.events, [Event::SessionOpened { session: opened }]);
@@ -176,10 +176,10 @@ fn a_device_has_one_session_per_client_identifier_and_others_have_many() {
     fixture.open(id(1, 1), "d1", "c");
     fixture.open(id(1, 2), "d1", "other");
     fixture.open(id(1, 3), "d2", "c");
-    let older = Arc::clone(fixture.catalog.session(id(1, 1)).expect("open"));
+    let older = Arc::clone(fixture.catalog.connection(id(1, 1)).expect("open"));
     fixture.events.clear();
     assert_eq!(fixture.open(id(2, 1), "d1", "c"), Some(id(1, 1)));
-    let newer = Arc::clone(fixture.catalog.session(id(2, 1)).expect("open"));
+    let newer = Arc::clone(fixture.catalog.connection(id(2, 1)).expect("open"));
     let cause = CloseCause::TakenOver { by: id(2, 1) };
     let expected =
         [Event::SessionClosed { session: older, cause }, Event::SessionOpened { session: newer.clone() }];
@@ -213,7 +213,7 @@ fn closing_is_for_the_session_of_the_epoch_and_repeats_do_nothing() {
     let mut fixture = fixture();
     fixture.open(id(1, 1), "d1", "c");
     fixture.change(id(1, 1), &[("a", QoS::AtMostOnce)], &[], 10).expect("open");
-    let session = Arc::clone(fixture.catalog.session(id(1, 1)).expect("open"));
+    let session = Arc::clone(fixture.catalog.connection(id(1, 1)).expect("open"));
     fixture.events.clear();
     fixture.close(id(1, 1), EPOCH - 1);
     fixture.close(id(1, 2), EPOCH);
@@ -238,7 +238,7 @@ fn subscriptions_keep_their_order_and_a_filter_is_there_once() {
     // The same filter again: new QoS, same position, even at the limit; the old one is reported as removed.
     assert_eq!(fixture.change(id(1, 1), &[(long, zero)], &[], 3), Ok(vec![SubackCode::Granted(zero)]));
     assert_eq!(fixture.subscriptions(id(1, 1)), [("a", zero), (long, zero), ("b", one)].map(own));
-    let session = Arc::clone(fixture.catalog.session(id(1, 1)).expect("open"));
+    let session = Arc::clone(fixture.catalog.connection(id(1, 1)).expect("open"));
     let (added, removed) = (vec![(long.into(), zero.into())], vec![(long.into(), one.into())]);
     assert_eq!(fixture.events, [Event::SubscriptionsChanged { session, added, removed }]);
     fixture.events.clear();

@@ -56,7 +56,7 @@ fn a_group_has_queues_from_its_first_persistent_member_until_its_last_member_lea
         (vec![id(1, 1)], PARTITIONS.into())
     );
     assert!(fixture.catalog.has_queues(&space));
-    assert_eq!(fixture.catalog.queue_owner(queues[1]).map(|owner| owner.id), Some(group.session.id));
+    assert_eq!(fixture.catalog.queue_owner(queues[1]).map(|owner| owner.id()), Some(group.session.id));
     assert_eq!(fixture.catalog.queue_limits(group.session.id), Some(QueueLimits::BACKEND));
 
     fixture.change(id(1, 1), &[], &[FILTER], 9).unwrap();

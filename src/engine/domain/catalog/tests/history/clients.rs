@@ -206,7 +206,7 @@ impl Generator {
     fn leader_command(&mut self) -> Option<Command> {
         Some(match self.below(8) {
             0 => {
-                let sessions: Vec<_> = self.catalog.all_persistent_sessions().map(|it| it.id).collect();
+                let sessions: Vec<_> = self.catalog.all_persistent_sessions().map(|it| it.id()).collect();
                 Command::DeleteSession { id: self.pick_if_any(&sessions)? }
             }
             1 => {

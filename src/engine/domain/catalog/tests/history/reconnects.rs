@@ -41,7 +41,7 @@ impl Generator {
             }
             self.connect(open.clone());
             let mut commands = Vec::new();
-            if let Some(session) = self.catalog.session(open.id).cloned().filter(|_| wake % 5 == 0) {
+            if let Some(session) = self.catalog.connection(open.id).cloned().filter(|_| wake % 5 == 0) {
                 commands.push(self.subscribe(&session));
             }
             // Without a close, the next connect is a takeover.

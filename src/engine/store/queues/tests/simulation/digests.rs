@@ -73,7 +73,7 @@ async fn with_saved_message() -> (World, u16, [u32; 3]) {
     let _sessions = Clients::new(&mut world);
     let mut hosts = [1, 2, 3];
     place_on(&mut world, hosts).await;
-    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id();
     let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
     let payload = [ORIGINAL, &vec![1; PADDING_BYTES]].concat().into();
     let message = QueuedMessage::new(world.now(), "t".into(), QoS::AtLeastOnce, "".into(), payload);

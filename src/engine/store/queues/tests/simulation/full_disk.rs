@@ -65,7 +65,7 @@ async fn commit(world: &mut World, command: impl FnOnce(QueueId) -> QueueCommand
 }
 
 fn submit(world: &World, command: impl FnOnce(QueueId) -> QueueCommand) -> Applied {
-    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id();
     let QueueAddress { partition, queue } = QueueAddress::of(session).unwrap();
     let commands = vec![command(queue)];
     let (process, epoch) = world.serving(OBSERVER).unwrap();
@@ -101,7 +101,7 @@ async fn a_node_without_room_falls_behind_and_catches_up_later() {
 #[tokio::test(start_paused = true)]
 async fn a_burst_pauses_the_replicas_before_the_next_heartbeat() {
     let (mut world, _clients) = three_replicas().await;
-    let session = world.catalog.all_persistent_sessions().next().unwrap().id;
+    let session = world.catalog.all_persistent_sessions().next().unwrap().id();
     let partition = usize::from(QueueAddress::of(session).unwrap().partition);
     let follower = if status(&world, OBSERVER).leaders[partition] == Some(3) { 2 } else { 3 };
     let log_bytes = |world: &World| world.nodes[&follower].disk.bytes().0;

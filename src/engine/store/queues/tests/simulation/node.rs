@@ -174,8 +174,9 @@ impl QueueDirectory for Seam {
     fn matches(&self, _space: &SpaceId, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
         let sessions = catalog
             .all_persistent_sessions()
-            .chain(catalog.shared_subscriptions().map(|group| &group.session));
-        let targets = sessions.map(|session| (session.id, QoS::AtLeastOnce.into())).collect();
+            .map(|row| row.id())
+            .chain(catalog.shared_subscriptions().map(|group| group.session.id));
+        let targets = sessions.map(|id| (id, QoS::AtLeastOnce.into())).collect();
         let mut found = Matches::new();
         found.groups.push(NameGroup { name: topic.shared(), targets });
         found
