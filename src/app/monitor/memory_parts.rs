@@ -10,6 +10,8 @@ use rookery_engine::store::{Store, cached_log_bytes};
 
 /// A subscription in its session and in the index.
 const SUBSCRIPTION_BYTES: u64 = 400;
+/// A subscription to the built-in topics of one device or of the registry.
+const COMPACT_SUBSCRIPTION_BYTES: u64 = 60;
 /// A further pattern of a subscription, such as a listed filter, without the levels of a wildcard filter.
 const INDEX_ENTRY_BYTES: u64 = 150;
 const IDLE_CONNECTION_BYTES: u64 = 2400;
@@ -21,7 +23,9 @@ const CACHED_PASSWORD_BYTES: u64 = 50;
 pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> MemoryBreakdown {
     let mut parts = catalog.memory_breakdown();
     for space in environment.spaces.all() {
-        parts.add(MemoryPart::Sessions, space.subscriptions() as u64 * SUBSCRIPTION_BYTES);
+        let compact = space.compact_subscriptions() as u64;
+        let others = (space.subscriptions() as u64).saturating_sub(compact);
+        parts.add(MemoryPart::Sessions, compact * COMPACT_SUBSCRIPTION_BYTES + others * SUBSCRIPTION_BYTES);
         parts.add(MemoryPart::Sessions, space.filter_level_bytes());
         parts.add(MemoryPart::Sessions, space.additional_index_entries() as u64 * INDEX_ENTRY_BYTES);
     }

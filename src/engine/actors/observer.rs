@@ -38,6 +38,7 @@ use crate::domain::catalog::{Catalog, PendingWill, SessionRow, WillFate};
 use crate::domain::device_command::Handover;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::interest::Interest;
+use crate::domain::interest_cache::InterestCache;
 use crate::domain::lifecycle::LifecycleEvent;
 use crate::domain::names::Names as _;
 use crate::domain::placement::home_of_topic;
@@ -484,11 +485,13 @@ impl Observer {
     /// Unpacks one session at a time.
     fn rebuild_space(&self, space: &Space, catalog: &Catalog, rows: &[SessionRow<'_>]) {
         let sessions = || rows.iter().map(|row| row.session());
-        space.replace(sessions().flat_map(|session| {
-            let indexed = |(filter, granted): (&str, Grant)| {
-                Some((session.id, self.interest(&session, filter)?, granted))
-            };
-            session.grants().filter_map(indexed).collect::<Vec<_>>()
+        let mut interests = InterestCache::new(self.topics);
+        // An application receives only what `select` indexes.
+        let subscribers = sessions().filter(|session| !session.device_type.is_application());
+        space.replace(subscribers.flat_map(|session| {
+            let mut indexed =
+                |filter, granted| Some((session.id, interests.granted(&session.principal, filter)?, granted));
+            session.grants().filter_map(|(filter, granted)| indexed(filter, granted)).collect::<Vec<_>>()
         }));
         // Without topic rules, every selection is empty.
         if matches!(&space.id, SpaceId::Registry(registry) if catalog.all_rules_of(registry).is_some()) {

@@ -11,6 +11,7 @@ use smol_str::SmolStr;
 use super::address::{CanonicalTopic, DEVICES, ME, MONITORING, MONITORING_LEVEL, REGISTRIES, TopicClass};
 use super::id::{DeviceId, RegistryId};
 use super::kind::Kind;
+use super::packed::Pack;
 use super::permission::{Side, reads};
 use crate::mqtt::topic::{has_wildcard, levels_match};
 
@@ -117,6 +118,16 @@ impl Pattern {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Form(u8);
 
+impl Pack for Form {
+    fn pack(&self, bytes: &mut Vec<u8>) {
+        self.0.pack(bytes);
+    }
+
+    fn unpack(bytes: &mut &[u8]) -> Self {
+        Self(Pack::unpack(bytes))
+    }
+}
+
 impl Form {
     /// The form of alias filters and of filters of broker clients, which are not narrowed.
     pub(super) const PLAIN: Self = Self(0);
@@ -216,6 +227,22 @@ impl Interest {
     /// The topic that an alias filter without wildcards resolved to at SUBSCRIBE.
     pub fn alias_target(&self) -> Option<String> {
         self.alias_target.as_ref().map(ToString::to_string)
+    }
+
+    /// The device of the patterns with [`Scope::Device`], and their suffixes. No filter narrows to two devices.
+    pub(super) fn device_patterns(&self) -> Option<(&DeviceId, impl Iterator<Item = &SmolStr>)> {
+        let patterns = self.patterns.iter().filter_map(|pattern| match &pattern.scope {
+            Scope::Device(device) => Some((device, &pattern.suffix)),
+            _ => None,
+        });
+        let (device, _) = patterns.clone().next()?;
+        Some((device, patterns.map(|(_, suffix)| suffix)))
+    }
+
+    /// Whether the filter selects only built-in topics of one device or of the registry.
+    pub(super) fn is_for_one_owner(&self) -> bool {
+        self.aliases.is_none()
+            && self.patterns.iter().all(|it| matches!(it.scope, Scope::Device(_) | Scope::Registry(_)))
     }
 
     /// Whether the interest has no canonical pattern or resolved target, and so can match only by alias name.

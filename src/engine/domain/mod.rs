@@ -49,6 +49,7 @@ pub mod hex;
 pub mod imported_label;
 pub mod index;
 pub mod interest;
+pub mod interest_cache;
 pub mod kind;
 pub mod lifecycle;
 pub mod listening_clock;

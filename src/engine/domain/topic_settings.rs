@@ -71,7 +71,7 @@ mod tests {
     fn the_index_serves_either_setting_and_keeps_an_alias_that_looks_built_in() {
         let mut index = SubscriptionIndex::new();
         let interest = resolve::granted(&principal("r"), "devices/#", TopicOptions::default()).unwrap();
-        index.insert(&interest, 1, QoS::AtMostOnce);
+        index.insert(&interest, 1_u32, QoS::AtMostOnce);
         let topic = resolve::publish(&principal("d1"), "$me/device/events", &Fixture::new()).unwrap();
         let names = |aliases: &[(&str, &str)], is_strict: bool| -> Vec<String> {
             let mut found = Matches::new();

@@ -251,7 +251,6 @@ impl Space {
             let is_new = fresh.insert(&interest, session, granted);
             monitoring += usize::from(is_new && interest.is_monitoring());
         }
-        fresh.compact();
         self.reindexing.cancel();
         let mut index = self.index.write();
         let old = std::mem::replace(&mut *index, fresh);
@@ -337,6 +336,11 @@ impl Space {
     /// Subscriptions in the index, for metrics.
     pub fn subscriptions(&self) -> usize {
         self.index.read().len()
+    }
+
+    /// Those of the [`Self::subscriptions`] that take least memory; see [`SubscriptionIndex::compact_len`].
+    pub fn compact_subscriptions(&self) -> usize {
+        self.index.read().compact_len()
     }
 
     /// The memory that the levels of wildcard filters take in the index.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::subscribers::SubscriberSet;
+use super::subscribers::{Subscriber, SubscriberSet};
 use crate::domain::interest::Rename;
 use crate::domain::subscription::Grant;
 
@@ -61,9 +61,13 @@ impl<K: Copy + Ord> Matches<K> {
 
     /// Adds the subscribers of a filter that matched; [`Self::name_collected`] must follow.
     pub(super) fn collect(&mut self, set: &SubscriberSet<K>) {
-        set.for_each(|subscriber, granted| {
-            self.collected[subscriber.form.rename() as usize].push((subscriber.key, granted));
-        });
+        set.for_each(|subscriber, granted| self.collect_one(subscriber, granted));
+    }
+
+    /// As [`Self::collect`], for one subscriber.
+    #[inline]
+    pub(super) fn collect_one(&mut self, subscriber: Subscriber<K>, granted: Grant) {
+        self.collected[subscriber.form.rename() as usize].push((subscriber.key, granted));
     }
 
     /// Adds one subscriber that receives the canonical name; [`Self::name_collected`] must follow.

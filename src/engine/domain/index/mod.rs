@@ -10,10 +10,12 @@
 //!   would hold the write lock for 100 ms.
 //!
 //! Reading order: `subscribers` (the subscribers of one filter), `trie` (wildcard filters), `filters` (all filters of
-//! one scope), `restricted` (exceptions and applications), `by_filter` (rules for sessions with many subscriptions),
-//! `matches` (lookup results), and this file for the whole space.
+//! one scope), `device_filters` (the packed filters of each device), `restricted` (exceptions and applications),
+//! `by_filter` (rules for sessions with many subscriptions), `matches` (lookup results), and this file for the whole
+//! space.
 
 mod by_filter;
+mod device_filters;
 mod filters;
 mod matches;
 mod restricted;
@@ -26,18 +28,21 @@ mod custom_topic_tests;
 mod model_tests;
 
 use std::collections::BTreeMap;
+use std::iter::once;
 
 use smol_str::SmolStr;
 
 pub use matches::{Matches, NameGroup};
 
 use self::by_filter::ByFilterIndex;
+use self::device_filters::DeviceFilters;
 use self::filters::FilterIndex;
 use self::restricted::RestrictedIndex;
 use self::subscribers::{Subscriber, SubscriberSet};
 use super::address::{CanonicalTopic, TopicClass};
 use super::id::DeviceId;
 use super::interest::{AliasReader, Form, Interest, Rename, Scope, alias_names};
+use super::packed::Pack;
 use super::permission::{Side, reads};
 use super::rule_selection::{CustomSelection, RuleSelection, SessionSelection};
 use super::subscription::Grant;
@@ -47,7 +52,7 @@ use super::subscription::Grant;
 /// Bounded by the limit on subscriptions per session (U-M12), which the caller enforces.
 #[derive(Debug)]
 pub struct SubscriptionIndex<K> {
-    devices: BTreeMap<DeviceId, FilterIndex<K>>,
+    devices: DeviceFilters<K>,
     every_device: FilterIndex<K>,
     registry: FilterIndex<K>,
     monitoring: BTreeMap<DeviceId, SubscriberSet<K>>,
@@ -61,16 +66,16 @@ pub struct SubscriptionIndex<K> {
     restricted: RestrictedIndex<K>,
     by_filter: ByFilterIndex<K>,
     registry_aliases: FilterIndex<K>,
-    device_aliases: BTreeMap<DeviceId, FilterIndex<K>>,
-    /// The memory of the levels in `devices` and `device_aliases`.
-    device_level_bytes: usize,
+    device_aliases: DeviceFilters<K>,
     subscriptions: usize,
+    /// See [`Self::compact_len`].
+    compact_subscriptions: usize,
 }
 
 impl<K> Default for SubscriptionIndex<K> {
     fn default() -> Self {
         Self {
-            devices: BTreeMap::new(),
+            devices: DeviceFilters::default(),
             every_device: FilterIndex::default(),
             registry: FilterIndex::default(),
             monitoring: BTreeMap::new(),
@@ -82,14 +87,14 @@ impl<K> Default for SubscriptionIndex<K> {
             restricted: RestrictedIndex::default(),
             by_filter: ByFilterIndex::default(),
             registry_aliases: FilterIndex::default(),
-            device_aliases: BTreeMap::new(),
-            device_level_bytes: 0,
+            device_aliases: DeviceFilters::default(),
             subscriptions: 0,
+            compact_subscriptions: 0,
         }
     }
 }
 
-impl<K: Copy + Ord> SubscriptionIndex<K> {
+impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
     /// An index without subscriptions.
     pub fn new() -> Self {
         Self::default()
@@ -99,15 +104,14 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     pub fn insert(&mut self, interest: &Interest, subscriber: K, granted: impl Into<Grant>) -> bool {
         let granted = granted.into();
         let own = Subscriber { key: subscriber, form: interest.form };
-        let mut is_new = false;
+        let mut is_new = interest
+            .device_patterns()
+            .is_some_and(|(id, suffixes)| self.devices.insert(id, suffixes, own, granted));
         for pattern in &interest.patterns {
             let suffix = &pattern.suffix;
             is_new |= match &pattern.scope {
-                Scope::Device(id) => self
-                    .devices
-                    .entry(id.clone())
-                    .or_default()
-                    .counted_in(&mut self.device_level_bytes, |it| it.insert(suffix, own, granted)),
+                // Inserted above, with one change of the device's row.
+                Scope::Device(_) => continue,
                 Scope::EveryDevice => self.every_device.insert(suffix, own, granted),
                 Scope::Registry(_) => self.registry.insert(suffix, own, granted),
                 Scope::Monitoring(id) => self.monitoring.entry(id.clone()).or_default().insert(own, granted),
@@ -120,39 +124,28 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             let own = Subscriber { key: subscriber, form: Form::PLAIN };
             is_new |= match reader {
                 AliasReader::Registry => self.registry_aliases.insert(&interest.filter, own, granted),
-                AliasReader::Device(id) => self
-                    .device_aliases
-                    .entry(id.clone())
-                    .or_default()
-                    .counted_in(&mut self.device_level_bytes, |it| it.insert(&interest.filter, own, granted)),
+                AliasReader::Device(id) => {
+                    self.device_aliases.insert(id, once(&interest.filter), own, granted)
+                }
             };
         }
         self.subscriptions += usize::from(is_new);
+        self.compact_subscriptions += usize::from(is_new && interest.is_for_one_owner());
         is_new
-    }
-
-    /// Rebuilds the map of devices with full nodes. Inserting devices in ascending order leaves them half empty.
-    pub fn compact(&mut self) {
-        self.devices = std::mem::take(&mut self.devices).into_iter().collect();
     }
 
     /// Removes a subscription. Returns whether there was one.
     pub fn remove(&mut self, interest: &Interest, subscriber: K) -> bool {
         let own = Subscriber { key: subscriber, form: interest.form };
-        let mut was_there = false;
+        let mut was_there =
+            interest.device_patterns().is_some_and(|(id, suffixes)| self.devices.remove(id, suffixes, own));
         for pattern in &interest.patterns {
             let suffix = &pattern.suffix;
             was_there |= match &pattern.scope {
-                Scope::Device(id) => remove_below(&mut self.devices, id, |filters| {
-                    filters.counted_in(&mut self.device_level_bytes, |it| {
-                        (it.remove(suffix, own), it.is_empty())
-                    })
-                }),
+                Scope::Device(_) => continue,
                 Scope::EveryDevice => self.every_device.remove(suffix, own),
                 Scope::Registry(_) => self.registry.remove(suffix, own),
-                Scope::Monitoring(id) => {
-                    remove_below(&mut self.monitoring, id, |set| (set.remove(own), set.is_empty()))
-                }
+                Scope::Monitoring(id) => self.remove_monitoring(id, own),
                 Scope::EveryMonitoring => self.every_monitoring.remove(own),
                 Scope::Lifecycle => self.lifecycle.remove(suffix, own),
                 Scope::Custom => self.custom.remove(suffix, own),
@@ -162,14 +155,20 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
             let own = Subscriber { key: subscriber, form: Form::PLAIN };
             was_there |= match reader {
                 AliasReader::Registry => self.registry_aliases.remove(&interest.filter, own),
-                AliasReader::Device(id) => remove_below(&mut self.device_aliases, id, |filters| {
-                    filters.counted_in(&mut self.device_level_bytes, |it| {
-                        (it.remove(&interest.filter, own), it.is_empty())
-                    })
-                }),
+                AliasReader::Device(id) => self.device_aliases.remove(id, once(&interest.filter), own),
             };
         }
         self.subscriptions -= usize::from(was_there);
+        self.compact_subscriptions -= usize::from(was_there && interest.is_for_one_owner());
+        was_there
+    }
+
+    fn remove_monitoring(&mut self, device: &DeviceId, own: Subscriber<K>) -> bool {
+        let Some(set) = self.monitoring.get_mut(device) else { return false };
+        let was_there = set.remove(own);
+        if set.is_empty() {
+            self.monitoring.remove(device);
+        }
         was_there
     }
 
@@ -270,9 +269,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         let suffix = topic.suffix();
         match topic.class() {
             TopicClass::Device { device, .. } => {
-                if let Some(filters) = self.devices.get(device) {
-                    filters.visit(suffix, &mut |set| out.collect(set));
-                }
+                self.devices.collect(device, suffix, out);
                 self.every_device.visit(suffix, &mut |set| out.collect(set));
             }
             TopicClass::Registry { .. } => self.registry.visit(suffix, &mut |set| out.collect(set)),
@@ -300,22 +297,20 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         }
         out.discard_collected_if(Rename::DollarLess, has_strict_topics);
         out.name_collected(|rename| rename.name(topic));
-        if let Some(filters) = self.alias_filters(topic) {
+        if let TopicClass::Device { device, kind } = topic.class() {
+            // Only one side may read each kind.
+            let is_for_registry = reads(Side::Registry, *kind);
+            if is_for_registry && self.registry_aliases.is_empty() {
+                return;
+            }
             for name in alias_names(topic, aliases) {
-                filters.visit(&name, &mut |set| out.collect(set));
+                match is_for_registry {
+                    true => self.registry_aliases.visit(&name, &mut |set| out.collect(set)),
+                    false => self.device_aliases.collect(device, &name, out),
+                }
                 out.name_collected(|_| name.clone());
             }
         }
-    }
-
-    /// The alias filters of the subscribers that may read `topic`.
-    fn alias_filters(&self, topic: &CanonicalTopic) -> Option<&FilterIndex<K>> {
-        let filters = match topic.class() {
-            TopicClass::Device { kind, .. } if reads(Side::Registry, *kind) => Some(&self.registry_aliases),
-            TopicClass::Device { device, .. } => self.device_aliases.get(device),
-            _ => None,
-        };
-        filters.filter(|filters| !filters.is_empty())
     }
 
     /// The number of subscriptions: distinct pairs of subscriber and filter.
@@ -323,12 +318,18 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         self.subscriptions + self.restricted.subscriptions + self.by_filter.entries.subscriptions
     }
 
+    /// The number of subscriptions to the built-in topics of one device or of the registry, which take least memory.
+    pub fn compact_len(&self) -> usize {
+        self.compact_subscriptions
+    }
+
     /// The memory that the levels of wildcard filters take. Filters with a common beginning share those levels.
     pub fn level_bytes(&self) -> usize {
         let filters =
             [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
         filters.map(FilterIndex::level_bytes).iter().sum::<usize>()
-            + self.device_level_bytes
+            + self.devices.level_bytes
+            + self.device_aliases.level_bytes
             + self.restricted.level_bytes()
             + self.by_filter.entries.level_bytes()
     }
@@ -358,7 +359,7 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
         self.devices.is_empty()
             && self.level_bytes() == 0
             && self.selected.is_empty()
-            && self.selected_count == 0
+            && self.selected_count + self.compact_subscriptions == 0
             && self.restricted.holds_nothing()
             && self.by_filter.holds_nothing()
             && self.monitoring.is_empty()
@@ -371,21 +372,4 @@ impl<K: Copy + Ord> SubscriptionIndex<K> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-}
-
-/// Calls `remove` on an entry of `map`, and deletes the entry if it becomes empty. `remove` returns whether it found
-/// the subscription, and whether the entry is now empty.
-fn remove_below<V>(
-    map: &mut BTreeMap<DeviceId, V>,
-    id: &DeviceId,
-    remove: impl FnOnce(&mut V) -> (bool, bool),
-) -> bool {
-    let Some(entry) = map.get_mut(id) else {
-        return false;
-    };
-    let (found, is_empty) = remove(entry);
-    if is_empty {
-        map.remove(id);
-    }
-    found
 }

@@ -9,6 +9,7 @@ use super::{Matches, SubscriptionIndex};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::fixture::{Fixture, principal};
 use crate::domain::interest::Interest;
+use crate::domain::interest_cache::InterestCache;
 use crate::domain::permission::{Action, decide};
 use crate::domain::principal::Principal;
 use crate::domain::resolve::{self, TopicOptions};
@@ -271,6 +272,16 @@ fn form_and_pattern_determine_the_filter() {
             }
         }
         assert!(granted_filters > 100, "{granted_filters}");
+    }
+}
+
+#[test]
+fn the_cache_of_interests_agrees_with_narrowing() {
+    let mut cache = InterestCache::new(TopicOptions::default());
+    for text in every_short_filter() {
+        for who in ["d1", "r", "d2"].map(principal) {
+            assert_eq!(cache.granted(&who, &text), resolve::granted(&who, &text, TopicOptions::default()));
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The subscribers of one filter: usually none or one, sometimes a hundred thousand.
+//! The subscribers of one filter: usually none or one, sometimes a million.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ pub(super) struct Subscriber<K> {
     pub(super) form: Form,
 }
 
-/// Sets up to this size are sorted vectors, because shifting so few elements is no slower than updating a tree.
-const FEW_MAX: Threshold = Threshold::new(16, 2);
+/// A longer chunk splits. Shifting so few members is no slower than updating a tree.
+const CHUNK_MAX: Threshold = Threshold::new(64, 2);
 
 /// A subscriber and its grant, flattened so that a set with one member needs no additional memory.
 #[derive(Debug, Clone, Copy)]
@@ -37,14 +37,66 @@ impl<K: Copy> Member<K> {
 
 /// A set of subscribers with their grants, ordered by subscriber.
 #[derive(Debug, Default)]
-#[expect(clippy::box_collection, reason = "most sets have one member and must stay at two words")]
 pub(super) enum SubscriberSet<K> {
     #[default]
     Empty,
     One(Member<K>),
-    /// Sorted, 2 to [`FEW_MAX`] subscribers.
-    Few(Box<Vec<Member<K>>>),
-    Many(Box<BTreeMap<Subscriber<K>, Grant>>),
+    /// Boxed, because most sets have one member and must stay at two words.
+    Many(Box<Chunks<K>>),
+}
+
+/// Two or more members in sorted vectors, none of which is empty or has spare capacity. They take half the memory of a
+/// tree. Packed pages would take a little less, but a broadcast reads the whole set under the catalog's lock.
+#[derive(Debug)]
+pub(super) struct Chunks<K> {
+    first: Vec<Member<K>>,
+    /// Each key is above all members of the earlier chunks, and at most the first member of its own.
+    later: BTreeMap<Subscriber<K>, Vec<Member<K>>>,
+}
+
+impl<K: Copy + Ord> Chunks<K> {
+    /// The chunk that a subscriber belongs in, with its key unless it is the first.
+    fn chunk_for(&mut self, own: Subscriber<K>) -> (Option<Subscriber<K>>, &mut Vec<Member<K>>) {
+        match self.later.range_mut(..=own).next_back() {
+            Some((key, chunk)) => (Some(*key), chunk),
+            None => (None, &mut self.first),
+        }
+    }
+
+    fn insert(&mut self, own: Subscriber<K>, granted: Grant) -> bool {
+        let (_, chunk) = self.chunk_for(own);
+        match chunk.binary_search_by_key(&own, Member::subscriber) {
+            Ok(at) => {
+                chunk[at].granted = granted;
+                return false;
+            }
+            Err(at) => {
+                chunk.reserve_exact(1);
+                chunk.insert(at, Member::new(own, granted));
+            }
+        }
+        if chunk.len() > CHUNK_MAX.get() {
+            let upper = chunk.split_off(chunk.len() / 2);
+            // A new allocation, because an allocator may leave a shrunk one as large as it was.
+            *chunk = chunk.to_vec();
+            self.later.insert(upper[0].subscriber(), upper);
+        }
+        true
+    }
+
+    fn remove(&mut self, own: Subscriber<K>) -> bool {
+        let (key, chunk) = self.chunk_for(own);
+        let Ok(at) = chunk.binary_search_by_key(&own, Member::subscriber) else { return false };
+        chunk.remove(at);
+        chunk.shrink_to_fit();
+        if chunk.is_empty() {
+            match key {
+                Some(key) => drop(self.later.remove(&key)),
+                None => self.first = self.later.pop_first().map(|(_, next)| next).unwrap_or_default(),
+            }
+        }
+        true
+    }
 }
 
 impl<K: Copy + Ord> SubscriberSet<K> {
@@ -69,26 +121,12 @@ impl<K: Copy + Ord> SubscriberSet<K> {
                 false
             }
             Self::One(present) => {
-                let mut few = vec![*present, Member::new(own, granted)];
-                few.sort_unstable_by_key(Member::subscriber);
-                *self = Self::Few(Box::new(few));
+                let mut first = vec![*present, Member::new(own, granted)];
+                first.sort_unstable_by_key(Member::subscriber);
+                *self = Self::Many(Box::new(Chunks { first, later: BTreeMap::new() }));
                 true
             }
-            Self::Few(few) => match few.binary_search_by_key(&own, Member::subscriber) {
-                Ok(at) => {
-                    few[at].granted = granted;
-                    false
-                }
-                Err(at) => {
-                    few.insert(at, Member::new(own, granted));
-                    if few.len() > FEW_MAX.get() {
-                        let many = few.iter().map(|member| (member.subscriber(), member.granted)).collect();
-                        *self = Self::Many(Box::new(many));
-                    }
-                    true
-                }
-            },
-            Self::Many(many) => many.insert(own, granted).is_none(),
+            Self::Many(chunks) => chunks.insert(own, granted),
         }
     }
 
@@ -103,22 +141,12 @@ impl<K: Copy + Ord> SubscriberSet<K> {
                 }
                 found
             }
-            Self::Few(few) => {
-                let Ok(at) = few.binary_search_by_key(&own, Member::subscriber) else {
-                    return false;
-                };
-                few.remove(at);
-                if let [last] = few[..] {
+            Self::Many(chunks) => {
+                let found = chunks.remove(own);
+                if chunks.later.is_empty()
+                    && let [last] = chunks.first[..]
+                {
                     *self = Self::One(last);
-                }
-                true
-            }
-            Self::Many(many) => {
-                let found = many.remove(&own).is_some();
-                if many.len() <= FEW_MAX.get() / 2 {
-                    let few =
-                        many.iter().map(|(subscriber, granted)| Member::new(*subscriber, *granted)).collect();
-                    *self = Self::Few(Box::new(few));
                 }
                 found
             }
@@ -130,8 +158,10 @@ impl<K: Copy + Ord> SubscriberSet<K> {
         match self {
             Self::Empty => {}
             Self::One(member) => visit(member.subscriber(), member.granted),
-            Self::Few(few) => few.iter().for_each(|member| visit(member.subscriber(), member.granted)),
-            Self::Many(many) => many.iter().for_each(|(subscriber, granted)| visit(*subscriber, *granted)),
+            Self::Many(chunks) => {
+                let members = chunks.first.iter().chain(chunks.later.values().flatten());
+                members.for_each(|member| visit(member.subscriber(), member.granted));
+            }
         }
     }
 }
@@ -153,18 +183,20 @@ mod tests {
 
     #[test]
     fn grows_and_shrinks_through_all_its_shapes() {
-        let mut set = SubscriberSet::default();
-        for key in (0..40).rev() {
+        // Multiplying by a prime visits all keys in a scattered order.
+        let scattered = |factor: u64| (0..300).map(move |number| number * factor % 300);
+        let (mut set, mut model) = (SubscriberSet::default(), Vec::from_iter(0..300));
+        for key in scattered(7) {
             assert!(set.insert(subscriber(key), QoS::AtMostOnce.into()));
             assert!(!set.insert(subscriber(key), QoS::AtLeastOnce.into()), "same subscriber again");
         }
-        assert_eq!(keys(&set), (0..40).collect::<Vec<_>>());
-        assert!(matches!(set, SubscriberSet::Many(_)));
+        assert!(matches!(&set, SubscriberSet::Many(chunks) if chunks.later.len() > 3));
         set.for_each(|_, granted| assert_eq!(granted, QoS::AtLeastOnce.into()));
-        for key in 0..40 {
+        for key in scattered(11) {
+            assert_eq!(keys(&set), model);
             assert!(set.remove(subscriber(key)));
             assert!(!set.remove(subscriber(key)));
-            assert_eq!(keys(&set), (key + 1..40).collect::<Vec<_>>());
+            model.retain(|kept| *kept != key);
         }
         assert!(set.is_empty());
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::domain::packed::Pack;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 
@@ -103,6 +104,19 @@ impl Grant {
             has_properties: self.has_properties | other.has_properties,
             has_extra_options: self.has_extra_options | other.has_extra_options,
         }
+    }
+}
+
+impl Pack for Grant {
+    fn pack(&self, bytes: &mut Vec<u8>) {
+        let Self { qos, has_properties, has_extra_options } = *self;
+        bytes.push(qos.bits() << 2 | u8::from(has_properties) << 1 | u8::from(has_extra_options));
+    }
+
+    fn unpack(bytes: &mut &[u8]) -> Self {
+        let bits = u8::unpack(bytes);
+        let qos = QoS::from_bits(bits >> 2).expect("a QoS was packed");
+        Self { qos, has_properties: bits & 0b10 != 0, has_extra_options: bits & 0b01 != 0 }
     }
 }
 
