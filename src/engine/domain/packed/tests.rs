@@ -8,7 +8,7 @@ use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::sample::select;
 use smol_str::SmolStr;
 
-use super::{Pack, PackedMap, PageTree};
+use super::{Pack, PackedCounts, PackedMap, PageTree};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 
@@ -137,6 +137,15 @@ fn fields_are_unpacked_as_they_were() {
     }
     round_trip(&None::<bool>);
     ["", "pump", &"ж".repeat(64)].into_iter().for_each(|text| round_trip(&SmolStr::new(text)));
+}
+
+#[test]
+fn counts_are_added_to_earlier_ones_and_end_at_zero() {
+    let mut counts = PackedCounts::<i64>::default();
+    counts.add_all([3, -2, 3, 1].into_iter());
+    counts.add_all([3, 7].into_iter());
+    assert_eq!([1, 1, 3].map(|key| counts.remove(key)), [true, false, true]);
+    assert_eq!(Vec::from_iter(counts.range(..)), [(-2, 1), (3, 2), (7, 1)]);
 }
 
 #[test]

@@ -8,8 +8,8 @@ use std::ops::{Bound, RangeInclusive};
 
 use imbl::OrdMap;
 
-use super::insertion_order::add_counts;
 use crate::domain::credential::{Certificate, CertificateDigest};
+use crate::domain::packed::{PackedCounts, pack_key_fields};
 use crate::domain::principal::SpaceId;
 use crate::domain::visits;
 
@@ -35,13 +35,13 @@ impl CertificatePosition {
     }
 }
 
-/// Packed, so that a bucket and its count take 16 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(C, packed(4))]
 pub(super) struct CertificateBucket {
     expiry_s: i64,
     digest_prefix: u32,
 }
+
+pack_key_fields!(CertificateBucket { expiry_s, digest_prefix });
 
 impl CertificateBucket {
     /// The lowest and the highest possible position in the bucket.
@@ -62,26 +62,21 @@ pub(in crate::domain::catalog) struct CertificateOrder(OrdMap<SpaceId, SpaceCert
 impl CertificateOrder {
     pub(in crate::domain::catalog) fn insert(&mut self, space: SpaceId, certificate: &Certificate) {
         let of_space = self.0.entry(space).or_default();
-        let bucket = CertificatePosition::of(certificate).bucket();
-        if let Some(count) = of_space.buckets.insert(bucket, 1) {
-            of_space.buckets.insert(bucket, count + 1);
-        }
+        of_space.buckets.add(CertificatePosition::of(certificate).bucket());
         of_space.total += 1;
     }
 
     /// Like [`Self::insert`], for one or more certificates.
     pub(in crate::domain::catalog) fn load(&mut self, space: SpaceId, positions: &[CertificatePosition]) {
         let of_space = self.0.entry(space).or_default();
-        add_counts(&mut of_space.buckets, positions.iter().map(|it| it.bucket()));
+        of_space.buckets.add_all(positions.iter().map(|it| it.bucket()));
         of_space.total += positions.len() as u64;
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, space: &SpaceId, certificate: &Certificate) {
         let Some(of_space) = self.0.get_mut(space) else { return };
-        let bucket = CertificatePosition::of(certificate).bucket();
-        let Some(count) = of_space.buckets.remove(&bucket) else { return };
-        if count > 1 {
-            of_space.buckets.insert(bucket, count - 1);
+        if !of_space.buckets.remove(CertificatePosition::of(certificate).bucket()) {
+            return;
         }
         of_space.total -= 1;
         if of_space.total == 0 {
@@ -97,7 +92,7 @@ impl CertificateOrder {
 /// The certificates of a broker, or of a registry and its devices.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct SpaceCertificates {
-    buckets: OrdMap<CertificateBucket, u32>,
+    buckets: PackedCounts<CertificateBucket>,
     total: u64,
 }
 
@@ -107,11 +102,10 @@ impl SpaceCertificates {
         &self,
         start: Option<CertificatePosition>,
         until_s: Option<i64>,
-    ) -> impl Iterator<Item = (CertificateBucket, u32)> {
+    ) -> impl Iterator<Item = (CertificateBucket, u64)> {
         let start = start.map_or(Bound::Unbounded, |position| Bound::Included(position.bucket()));
         self.buckets
             .range((start, Bound::Unbounded))
-            .map(|(bucket, count)| (*bucket, *count))
             .take_while(move |(bucket, _)| bucket.expiry_s <= until_s.unwrap_or(i64::MAX))
             .inspect(|_| visits::note())
     }
@@ -120,7 +114,7 @@ impl SpaceCertificates {
     pub(super) fn count(&self, until_s: Option<i64>) -> u64 {
         match until_s {
             None => self.total,
-            Some(_) => self.buckets(None, until_s).map(|(_, count)| u64::from(count)).sum(),
+            Some(_) => self.buckets(None, until_s).map(|(_, count)| count).sum(),
         }
     }
 }

@@ -7,9 +7,9 @@ use imbl::OrdMap;
 
 use super::held_credentials::Credentials;
 use crate::domain::catalog::entity::{Registry, RegistryStatus};
-use crate::domain::catalog::queries::insertion_order::add_counts;
 use crate::domain::certificate_expiry::{CertificateExpiry, ExpirySlot, WARNING_PERIODS_S, expiring_slots};
 use crate::domain::id::RegistryId;
+use crate::domain::packed::PackedCounts;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::visits;
 
@@ -67,17 +67,17 @@ pub(in crate::domain::catalog) struct ExpiryIndex(OrdMap<RegistryId, ExpiryCount
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct ExpiryCounts {
     /// Counts the latest certificates.
-    by_second: OrdMap<i64, u64>,
+    by_second: PackedCounts<i64>,
     /// Indexed by [`ExpiryBasis`].
-    by_slot: [OrdMap<ExpirySlot, u64>; 2],
+    by_slot: [PackedCounts<ExpirySlot>; 2],
 }
 
 impl ExpiryIndex {
     pub(super) fn add(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
         let counts = self.0.entry(registry.clone()).or_default();
-        *counts.by_second.entry(expiries.latest.not_after_s).or_default() += 1;
+        counts.by_second.add(expiries.latest.not_after_s);
         for (basis, slot) in expiries.slots() {
-            *counts.by_slot[basis as usize].entry(slot).or_default() += 1;
+            counts.by_slot[basis as usize].add(slot);
         }
     }
 
@@ -87,20 +87,17 @@ impl ExpiryIndex {
             return;
         }
         let counts = self.0.entry(registry.clone()).or_default();
-        add_counts(&mut counts.by_second, devices.iter().map(|it| it.latest.not_after_s));
+        counts.by_second.add_all(devices.iter().map(|it| it.latest.not_after_s));
         for basis in [ExpiryBasis::Latest, ExpiryBasis::InUse] {
-            add_counts(
-                &mut counts.by_slot[basis as usize],
-                devices.iter().filter_map(|it| it.by(basis)?.slot()),
-            );
+            counts.by_slot[basis as usize].add_all(devices.iter().filter_map(|it| it.by(basis)?.slot()));
         }
     }
 
     pub(in crate::domain::catalog) fn remove(&mut self, registry: &RegistryId, expiries: DeviceExpiries) {
         let Some(counts) = self.0.get_mut(registry) else { return };
-        decrement(&mut counts.by_second, expiries.latest.not_after_s);
+        counts.by_second.remove(expiries.latest.not_after_s);
         for (basis, slot) in expiries.slots() {
-            decrement(&mut counts.by_slot[basis as usize], slot);
+            counts.by_slot[basis as usize].remove(slot);
         }
         if counts.by_second.is_empty() {
             self.0.remove(registry);
@@ -111,23 +108,17 @@ impl ExpiryIndex {
         let Some(counts) = self.of(registry) else { return 0 };
         let ranges = WARNING_PERIODS_S.into_iter().map(|period_s| expiring_slots(period_s, now));
         let slots = ranges.flat_map(|range| counts.by_slot[basis as usize].range(range));
-        slots.inspect(|_| visits::note()).map(|(_, count)| *count).sum()
+        slots.inspect(|_| visits::note()).map(|(_, count)| count).sum()
     }
 
     pub(super) fn next_expiry_s(&self, registry: &Registry, now: Timestamp) -> Option<u64> {
         let now_s = now.seconds().cast_signed();
         let (expiry_s, _) = self.of(registry)?.by_second.range(now_s..).next()?;
-        u64::try_from(*expiry_s).ok()
+        u64::try_from(expiry_s).ok()
     }
 
     /// A disabled registry has no counts, because its devices are locked out on purpose.
     fn of(&self, registry: &Registry) -> Option<&ExpiryCounts> {
         self.0.get(&registry.id).filter(|_| registry.status == RegistryStatus::Active)
-    }
-}
-
-fn decrement<K: Ord + Copy>(counts: &mut OrdMap<K, u64>, key: K) {
-    if let Some(count @ 2..) = counts.remove(&key) {
-        counts.insert(key, count - 1);
     }
 }
