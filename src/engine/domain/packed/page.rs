@@ -39,6 +39,14 @@ impl<'a> PackedRow<'a> {
         key.extend_from_slice(self.suffix);
     }
 
+    #[inline]
+    pub(crate) fn key_ends_with(&self, ending: &[u8]) -> bool {
+        let (in_prefix, in_suffix) = ending.split_at(ending.len().saturating_sub(self.suffix.len()));
+        // Compares from the end, where neighbouring keys differ most.
+        let ends_with = |key: &[u8], end: &[u8]| key.iter().rev().take(end.len()).eq(end.iter().rev());
+        ends_with(self.suffix, in_suffix) && ends_with(self.prefix, in_prefix)
+    }
+
     /// The number of bytes that both keys begin with.
     pub(super) fn common_bytes(&self, other: &Self) -> usize {
         let [own, others] = [self, other].map(|row| row.prefix.iter().chain(row.suffix));

@@ -14,6 +14,10 @@ use crate::domain::visits;
 /// The scan steps over this many topics before it searches from the root, which costs about as much.
 const STEPS_MAX: usize = 8;
 
+/// Between two comparisons, the scan passes this many topics that have the wrong ending. That test is far cheaper than
+/// a comparison, but does not find the subtrees that can be skipped.
+const WRONG_ENDINGS_MAX: usize = 15;
+
 /// The messages whose topics a filter matches, in string order.
 pub(in crate::domain::catalog) fn matches(
     topics: &SpaceMessages,
@@ -47,10 +51,14 @@ pub(super) fn examine<'a, 'f>(
         Bound::Included(topic) | Bound::Excluded(topic) if topic >= prefix => start,
         _ => Bound::Included(prefix),
     });
+    // Every match ends with the text after the last wildcard.
+    let ending = filter.rsplit(['+', '#']).next().unwrap_or_default();
     let (levels, mut next_possible) = (Vec::from_iter(filter.split('/')), String::new());
     let mut buffer = Vec::new();
     std::iter::from_fn(move || {
-        let mut row = later.next()?;
+        let mut numbered = later.by_ref().enumerate();
+        let (_, mut row) =
+            numbered.find(|(passed, it)| *passed == WRONG_ENDINGS_MAX || it.topic_ends_with(ending))?;
         let mut step = 1;
         let topic = loop {
             let topic = row.topic_in(&mut buffer);

@@ -39,6 +39,10 @@ impl MessageRow<'_> {
         str::from_utf8(buffer).expect("the key is a topic")
     }
 
+    pub(super) fn topic_ends_with(&self, ending: &str) -> bool {
+        self.row.key_ends_with(ending.as_bytes())
+    }
+
     pub(super) fn topic(&self) -> Arc<str> {
         self.topic_in(&mut Vec::new()).into()
     }
