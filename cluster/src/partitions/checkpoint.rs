@@ -118,7 +118,8 @@ impl Checkpoints {
         jobs: &Jobs,
     ) -> io::Result<bool> {
         let bytes = (log_bytes - self.log_bytes).max(host.owner.unsaved_bytes() as u64) + self.tree_bytes;
-        self.is_congested = self.stage != Stage::Idle && bytes >= BACKPRESSURE_FACTOR * self.due_bytes;
+        let due_bytes = host.owner.unsaved_bytes_max().map_or(self.due_bytes, |it| it.min(self.due_bytes));
+        self.is_congested = self.stage != Stage::Idle && bytes >= BACKPRESSURE_FACTOR * due_bytes;
         let now = host.peers.now;
         if now >= self.next_collection_at {
             self.next_collection_at = now + INTERVAL;
@@ -128,8 +129,7 @@ impl Checkpoints {
         if self.stage == Stage::Idle {
             let is_late = now - self.begun_at >= self.interval(host)
                 && (self.is_dirty || !groups.values().all(Group::is_flushed));
-            if bytes >= self.due_bytes || is_late || groups.values().any(|group| group.receiver.needs_flush())
-            {
+            if bytes >= due_bytes || is_late || groups.values().any(|group| group.receiver.needs_flush()) {
                 self.stage = Stage::Saving(0);
                 self.begun_at = now;
                 self.is_dirty = false;

@@ -147,6 +147,11 @@ pub trait PartitionOwner: Send + 'static {
     /// Bytes of memory that saving all partitions would free.
     fn unsaved_bytes(&self) -> usize;
 
+    /// The threshold for checkpoints that the free memory allows. The lower of this and the configured one applies.
+    fn unsaved_bytes_max(&self) -> Option<u64> {
+        None
+    }
+
     /// The size of the data in an open state machine, in a unit that is the same on all replicas.
     fn backlog_bytes(&self, _partition: u16) -> Option<u64> {
         None

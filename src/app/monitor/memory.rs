@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::memory_control::{NodeCensus, StorageWork};
+use rookery_engine::actors::shard::Control;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::memory::MemoryUse;
@@ -25,6 +26,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The pause after a measurement is at least this long, and longer after an expensive one.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_PER_MEASURING_TIME: u32 = 2;
+/// While memory is low, the connection threads release their free pages at most this often. Each visits its whole heap.
+const RELEASE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Runs for as long as the node does.
 pub async fn watch(
@@ -34,6 +37,7 @@ pub async fn watch(
 ) -> Result<(), JoinError> {
     let Environment { shards, catalog, queues, dispatcher, read_ahead, .. } = &*environment;
     let (mut renewed_at, mut routes_fitted_at) = (clock::monotonic(), clock::monotonic());
+    let mut released_at = clock::monotonic();
     let (mut is_requested, mut has_warned) = (true, false);
     loop {
         let started = clock::monotonic();
@@ -51,6 +55,10 @@ pub async fn watch(
             };
             census.renew_budget(shards, memory, storage, outboxes_bytes_max);
             renewed_at = started;
+        }
+        if is_renewal && memory.is_low() && started - released_at >= RELEASE_INTERVAL_MIN {
+            shards.iter().for_each(|shard| shard.control(Control::ReleasePages(|| mimalloc::collect(false))));
+            released_at = started;
         }
         if started - routes_fitted_at >= POLL_INTERVAL_MIN {
             dispatcher.fit_routes_into(memory);

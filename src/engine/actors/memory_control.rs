@@ -1,6 +1,7 @@
 //! Turns a measurement of the node's memory and a census of all shards into a new budget. See "Memory budget" in
 //! `src/engine/DESIGN.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,7 +13,7 @@ use crate::actors::shard::holders::{MemoryVerdict, ShardCensus};
 use crate::actors::shard::{Control, Shards};
 use crate::budget::MemoryAllowance;
 use crate::domain::memory::{COPIES_PER_READ, MemoryUse, PendingWork};
-use crate::domain::shedding::{BacklogLimit, connections_to_shed};
+use crate::domain::shedding::{BacklogLimit, connections_to_shed, lagging_tenants};
 
 /// How long a measurement waits for a busy shard.
 const CENSUS_WAIT: Duration = Duration::from_secs(1);
@@ -69,13 +70,18 @@ impl NodeCensus {
             measure_after_bytes: (credit_bytes / 2).max(memory.unmeasured_bytes_min()).min(recount_bytes),
             held_bytes_max: memory.held_bytes_max(),
         });
-        let (is_credit_withheld, are_outboxes_full) = (credit_bytes == 0, outbox_bytes > outboxes_bytes_max);
-        let mut verdicts: Vec<_> = shards
-            .iter()
-            .map(|_| MemoryVerdict { is_credit_withheld, are_outboxes_full, shed: Vec::new() })
-            .collect();
+        let by_tenant =
+            self.0.iter().flatten().flat_map(|it| &it.holdings).map(|(_, tenant, it)| (*tenant, *it));
+        let verdict = MemoryVerdict {
+            is_credit_withheld: credit_bytes == 0,
+            are_outboxes_full: outbox_bytes > outboxes_bytes_max,
+            is_scarce: memory.is_scarce(),
+            lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
+            shed: Vec::new(),
+        };
+        let mut verdicts = vec![verdict; shards.len()];
         let holdings = self.0.into_iter().enumerate().flat_map(|(shard, census)| {
-            census.unwrap_or_default().holdings.into_iter().map(move |(target, it)| ((shard, target), it))
+            census.unwrap_or_default().holdings.into_iter().map(move |(target, _, it)| ((shard, target), it))
         });
         for ((shard, target), holding) in connections_to_shed(memory, holdings.collect()) {
             let reason = match holding.is_input() {

@@ -63,6 +63,10 @@ impl QueueDirectory for NodeDirectory {
         clock::now()
     }
 
+    fn unsaved_bytes_max(&self) -> Option<u64> {
+        self.catalog.memory().unsaved_queue_bytes_max()
+    }
+
     fn may_expire(&self) -> bool {
         self.catalog.may_expire()
     }

@@ -1,7 +1,7 @@
 //! The thresholds at which a node protects itself from running out of memory. The cheapest remedy comes first.
 
-/// From this usage on, paused publishers are read ahead only a little.
-const READ_AHEAD_PERCENT: u64 = 65;
+/// From this usage on, paused publishers are read ahead only a little, and spare buffers are freed.
+const SCARCE_PERCENT: u64 = 65;
 /// Credit runs out as the usage approaches this. From here on, stalled clients are shed.
 const BACKPRESSURE_PERCENT: u64 = 75;
 /// From this usage on, stored messages and commands cannot grow.
@@ -42,6 +42,8 @@ const LARGE_HISTORY_PERCENT: u64 = 10;
 const RELIEVED_PERCENT: u64 = 65;
 /// This much work may always be under way, because the catalog alone can keep a node short of memory.
 const WORK_PERCENT_MIN: u64 = 3;
+/// More frequent checkpoints would make the disk the bottleneck.
+const UNSAVED_QUEUE_BYTES_MIN: u64 = 2 << 20;
 
 /// How many bytes of queued messages may wait for a checkpoint. Twice as many can gather while a checkpoint runs, and
 /// the checkpoint copies them at once, which must fit between the thresholds and the limit.
@@ -72,6 +74,11 @@ pub struct MemoryUse {
 impl MemoryUse {
     fn percent_of_limit(self, percent: u64) -> u64 {
         self.limit_bytes / 100 * percent
+    }
+
+    /// Whether the node limits reading ahead, and frees its spare buffers.
+    pub fn is_scarce(self) -> bool {
+        self.used_bytes >= self.percent_of_limit(SCARCE_PERCENT)
     }
 
     /// Whether the node applies backpressure.
@@ -120,6 +127,11 @@ impl MemoryUse {
         room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
     }
 
+    /// As [`unsaved_queue_bytes_max`], for the memory that is free now. No credit pays for a checkpoint's copies.
+    pub fn unsaved_queue_bytes_max(self) -> u64 {
+        unsaved_queue_bytes_max(self.free_bytes()).max(UNSAVED_QUEUE_BYTES_MIN)
+    }
+
     /// How many bytes of work never need a new measurement.
     pub fn unmeasured_bytes_min(self) -> u64 {
         self.limit_bytes / UNMEASURED_FRACTION
@@ -130,6 +142,11 @@ impl MemoryUse {
         self.percent_of_limit(WORK_PERCENT_MIN) / 2
     }
 
+    /// The total backlog of subscribers above which small messages need credit too.
+    pub fn lagging_bytes_max(self) -> u64 {
+        self.percent_of_limit(WORK_PERCENT_MIN)
+    }
+
     /// The total that other clients may keep on a nearly full node: twice the work that its credit allows.
     pub fn progressing_bytes_max(self) -> u64 {
         self.free_bytes().clamp(self.overdue_bytes_max(), 2 * self.percent_of_limit(WORK_PERCENT_MIN))
@@ -137,8 +154,7 @@ impl MemoryUse {
 
     /// The total that paused publishers may be read ahead; `None` while memory sets no limit.
     pub fn scarce_read_ahead_bytes(self) -> Option<u64> {
-        let is_scarce = self.used_bytes >= self.percent_of_limit(READ_AHEAD_PERCENT);
-        is_scarce.then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
+        self.is_scarce().then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
     }
 
     /// How much memory password hashes, API calls and other short work may hold together.

@@ -1,11 +1,16 @@
-//! Chooses the connections that a node closes to free memory.
+//! Chooses the connections that a node closes to free memory, and the tenants whose publishers it slows down.
 
 use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 
 use super::memory::{CONNECTION_BYTES, MemoryUse};
 
 /// A sleeping modem or a slow link has a backlog up to this size, which only a nearly full node sheds.
 pub const SMALL_BACKLOG_BYTES: u64 = 64 * 1024;
+
+/// Up to this many slow subscribers never slow down small messages. They reach their own limits instead.
+const TOLERATED_SLOW_SUBSCRIBERS: u64 = 3;
 
 /// The limit that a subscriber's undelivered messages have reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +81,25 @@ pub fn connections_to_shed<K>(
         shed.extend(largest_above(progressing, memory.progressing_bytes_max()));
     }
     shed
+}
+
+/// The tenants whose subscribers have fallen so far behind that their small messages need credit too. Otherwise the
+/// backlogs would grow until clients that make progress are shed.
+pub fn lagging_tenants<T: Eq + Hash>(
+    memory: MemoryUse,
+    holdings: impl Iterator<Item = (T, ConnectionMemory)>,
+) -> HashSet<T> {
+    let bytes_max = memory.lagging_bytes_max();
+    let mut backlogs = HashMap::<T, u64>::new();
+    for (tenant, holding) in holdings.filter(|(_, holding)| !holding.is_overdue()) {
+        *backlogs.entry(tenant).or_default() +=
+            holding.output_bytes.min(bytes_max / TOLERATED_SLOW_SUBSCRIBERS);
+    }
+    if backlogs.values().sum::<u64>() <= bytes_max {
+        return HashSet::new();
+    }
+    let share = bytes_max / backlogs.len() as u64;
+    backlogs.into_iter().filter(|(_, bytes)| *bytes > share).map(|(tenant, _)| tenant).collect()
 }
 
 /// The largest holdings, without which the others fit into `bytes_max`.

@@ -28,6 +28,10 @@ impl Transport for ClientStream<Stream> {
         self.stream().is_tls()
     }
 
+    fn next_record_bytes(&mut self) -> Option<usize> {
+        self.stream_mut().next_record_bytes()
+    }
+
     fn has_untrusted_origin(&self) -> bool {
         self.has_untrusted_origin()
     }

@@ -29,6 +29,15 @@ const MODEM_RECORD_BYTES_MAX: usize = 2048;
 /// Maximum number of pieces in a record; with more, it is sent before it is full.
 const PIECES_MAX: usize = 16;
 
+/// The size of a record's header.
+pub const HEADER_BYTES: usize = 5;
+
+/// The size of the record of application data that `header` begins. TLS 1.3 also writes the version of TLS 1.2.
+pub fn announced_bytes(header: &[u8]) -> Option<usize> {
+    let [23, 3, 3, high, low] = *header else { return None };
+    Some(u16::from_be_bytes([high, low]).into())
+}
+
 /// The record size for a client. Backends get larger records, which cost less CPU per byte. In a broker namespace,
 /// devices and backends share one identity, so the TLS version decides: the affected modems do not support TLS 1.3.
 pub fn bytes_max_for(principal: &Principal, version: Option<ProtocolVersion>) -> usize {

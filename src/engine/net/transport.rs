@@ -7,7 +7,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -204,6 +204,18 @@ impl Stream {
             // Fails only on a broken socket, which holds no data.
             UnsentData::Discard => socket::reset_on_close(&stream).unwrap_or_default(),
         }
+    }
+
+    /// The size of the TLS record that waits in the socket, if its header is the next unread data. On `None`, the
+    /// caller must read, which registers its waker again.
+    pub fn next_record_bytes(&mut self) -> Option<usize> {
+        let Inner::Tls(stream) = &mut self.inner else { return None };
+        let mut header = [0; records::HEADER_BYTES];
+        let socket = stream.get_mut().0.attached().ok()?;
+        let peeked =
+            socket.poll_peek(&mut Context::from_waker(Waker::noop()), &mut ReadBuf::new(&mut header));
+        let Poll::Ready(Ok(bytes)) = peeked else { return None };
+        records::announced_bytes(&header[..bytes])
     }
 
     /// The certificate of the client in DER, if it has presented one.

@@ -25,6 +25,7 @@ pub struct MemoryGuard {
     room: RwLock<MemoryRoom>,
     resumed: Mutex<ResumedSessions>,
     refusals: AtomicU64,
+    unsaved_queue_bytes_max: AtomicU64,
 }
 
 /// The connections that were admitted only because they resume a persistent session.
@@ -86,12 +87,18 @@ impl MemoryGuard {
         room.own = own.is_low().then_some(own);
         room.peers = peers.iter().copied().filter(|peer| peer.is_low()).collect();
         self.is_low.store(own.is_low(), Ordering::Relaxed);
+        self.unsaved_queue_bytes_max.store(own.unsaved_queue_bytes_max(), Ordering::Relaxed);
         self.is_active.store(own.is_low() || !room.peers.is_empty(), Ordering::Relaxed);
     }
 
     /// Sets how many bytes each registry and broker must leave free for smaller users.
     pub fn set_reserves(&self, reserves: HashMap<SpaceId, u64>) {
         self.room.write().reserves = reserves;
+    }
+
+    /// See [`MemoryUse::unsaved_queue_bytes_max`]; `None` before the first measurement.
+    pub fn unsaved_queue_bytes_max(&self) -> Option<u64> {
+        Some(self.unsaved_queue_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// Whether this node should keep less data in flight.

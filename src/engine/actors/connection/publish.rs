@@ -25,7 +25,7 @@ use crate::actors::shard::{Control, ShardState, flusher};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::spool_pacing::SpoolRequest;
 use crate::actors::store_pacing::{StoreRequest, StoreReservation};
-use crate::domain::memory::SMALL_WORK_BYTES;
+use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_WORK_BYTES};
 use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::Will;
@@ -133,7 +133,9 @@ impl LiveSession {
         };
         let cost = fan_out_bytes(&route, packet);
         let mut is_stored = route.may_be_logged(packet.retain);
-        if cost > SMALL_WORK_BYTES && !self.has_credit_for(shard, slot, cost, is_stored) {
+        let needs_credit = cost > SMALL_WORK_BYTES
+            || shard.limits_small_messages(slot.into()) && self.may_delay_small(packet);
+        if needs_credit && !self.has_credit_for(shard, slot, cost, is_stored) {
             return Flow::Later(PauseReason::Memory);
         }
         if is_stored && route.mailbox.is_some() {
@@ -194,8 +196,13 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Whether a message with many subscribers may be sent now. If not, the connection is resumed when it may, unless
-    /// it is closing. A closing connection still proposes all stored messages, whose copies are made later.
+    /// Deletions never wait, and a closing connection cannot.
+    fn may_delay_small(&self, packet: &PublishRef<'_>) -> bool {
+        !packet.payload.is_empty() && !self.logged.is_forgotten()
+    }
+
+    /// Whether a message that needs credit may be sent now. If not, the connection is resumed when it may, unless it
+    /// is closing. A closing connection still proposes all stored messages, whose copies are made later.
     #[inline(never)]
     fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize, is_stored: bool) -> bool {
         if self.logged.is_forgotten() {
@@ -348,8 +355,10 @@ impl LiveSession {
             route.topic.is_custom().then(|| self.logged.add(&route.topic, publisher.device(), &handle, slot));
         let retained_in_flight =
             retained_in_flight.map(|it| (it, Arc::clone(dispatcher), Arc::clone(&self.space)));
+        // The copies for the subscribers are made only when the entry is applied.
+        let promise = environment.budget().promise(fan_out_bytes(route, packet));
         let arrived = move || {
-            drop(reservation);
+            drop((reservation, promise));
             if let Some((in_flight, dispatcher, space)) = retained_in_flight {
                 in_flight.applied(&dispatcher, &space.id);
             }
@@ -424,12 +433,17 @@ impl LiveSession {
     }
 }
 
-/// The credit for a message's copies on this node. The message itself was charged when it was read.
+/// The credit for a message's copies on this node. A payload is also charged when it is read, but a small one is read
+/// without credit. So a shared payload counts once more, up to that size.
 #[inline]
 pub(super) fn fan_out_bytes(route: &Route, packet: &PublishRef<'_>) -> usize {
-    let payload_bytes = Some(packet.payload.len()).filter(|it| *it <= COPIED_PAYLOAD_BYTES_MAX.get());
+    let (copied_bytes, shared_bytes) = match packet.payload.len() {
+        bytes if bytes <= COPIED_PAYLOAD_BYTES_MAX.get() => (bytes, 0),
+        bytes => (0, bytes.min(LARGE_PACKET_BYTES)),
+    };
     let queued = route.queued.as_ref().filter(|_| packet.qos != QoS::AtMostOnce);
-    route.fan_out_bytes(packet.topic.len() + packet.properties.len() + payload_bytes.unwrap_or(0))
+    route.fan_out_bytes(packet.topic.len() + packet.properties.len() + copied_bytes)
+        + shared_bytes
         + queued.map_or(0, |queued| queued.copy_bytes(packet.payload.len()))
 }
 

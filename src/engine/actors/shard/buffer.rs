@@ -48,6 +48,12 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
+    /// The size of the TLS record that waits in the socket, if its header is the next unread data. On `None`, the
+    /// caller must read, which registers its waker again.
+    fn next_record_bytes(&mut self) -> Option<usize> {
+        None
+    }
+
     /// Whether the client is a web page whose origin may not authenticate with a client certificate alone. Known once
     /// CONNECT has arrived.
     fn has_untrusted_origin(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Weighs the connections that have pending data, and applies the node's verdict after a measurement.
 
+use super::buffer::BufferPool;
 use super::holders::{Holder, MemoryVerdict, ShardCensus};
 use super::link::{LargePacket, Link};
 use super::outbox::Outbox;
@@ -99,14 +100,16 @@ impl ShardCensus {
         let ticks_max = if output_bytes > SMALL_BACKLOG_BYTES { BACKLOG_TICKS_MAX } else { PACKET_TICKS_MAX };
         let falls_behind =
             holder.check_falls_behind(outbox, link, sending as u64 > SMALL_BACKLOG_BYTES, time);
-        let is_stalled = falls_behind
-            || sending_and_socket > 0 && holder.check_stalled_ticks(outbox, link, tick) >= ticks_max;
+        let stalled_ticks =
+            if sending_and_socket > 0 { holder.check_stalled_ticks(outbox, link, tick) } else { 0 };
+        let is_stalled = falls_behind || stalled_ticks >= ticks_max;
+        let is_draining = !falls_behind && stalled_ticks < BACKLOG_TICKS_MAX;
         let is_packet_overdue = check_packet_overdue(link, tick);
 
         // What only more credit can free must not count, or it would keep that credit from ever coming.
         let waits_to_read =
             link.large_packet.get() == LargePacket::Waiting || link.is_waiting_for(ConnectionWork::Publish);
-        if !is_stalled && !waits_to_read && !link.is_waiting_for(ConnectionWork::Write) {
+        if is_draining && !waits_to_read && !link.is_waiting_for(ConnectionWork::Write) {
             self.draining_bytes += sending_and_socket as u64;
         }
         let is_receiving = link.is_paused() || tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
@@ -119,7 +122,7 @@ impl ShardCensus {
 
         let overdue_input_bytes = if is_packet_overdue { input_bytes } else { 0 };
         let holding = ConnectionMemory { output_bytes, is_stalled, overdue_input_bytes };
-        self.holdings.extend(holding.may_be_shed().then_some((holder.target, holding)));
+        self.holdings.extend(holding.may_be_shed().then_some((holder.target, outbox.tenant(), holding)));
         output_bytes + input_bytes + unfinished as u64 > 0
     }
 }
@@ -159,6 +162,10 @@ impl ShardState {
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
         self.renew_credit(verdict.is_credit_withheld);
         self.set_outboxes_full(verdict.are_outboxes_full);
+        self.credit.lagging_tenants = verdict.lagging_tenants;
+        if verdict.is_scarce {
+            self.pool = BufferPool::default();
+        }
         for (target, reason) in verdict.shed {
             if let CloseReason::SlowSubscriber(limit) = reason {
                 self.close_at_limit(target, limit);

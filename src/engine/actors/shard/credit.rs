@@ -3,15 +3,15 @@
 //! A shard borrows credit in portions, and spends it in a plain field. It borrows nothing while work waits, so that
 //! nothing overtakes the queue, and nothing once a turn has spent its limit, so that the flusher writes first.
 //!
-//! Small work never waits, because the catalog alone can keep a node short of memory. Each tick also serves one waiter
-//! without credit, so none waits forever.
+//! Small work waits only if its tenant's subscribers lag, because the catalog alone can keep a node short of memory.
+//! Each tick also serves one waiter without credit, so none waits forever.
 
 use super::link::Link;
 use super::pause::PauseReason;
 use super::state::ShardState;
 use super::waiters::{ConnectionWork, CreditClaim, CreditWaiter, TURN_BYTES_MAX};
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::space::traffic::{Presence, TenantKey};
+use crate::actors::space::traffic::TenantKey;
 use crate::budget::MemoryPromise;
 use crate::domain::memory::{DELIVERY_BYTES, SMALL_WORK_BYTES};
 
@@ -55,6 +55,19 @@ impl ShardState {
     /// Whether the node's credit is exhausted, as opposed to this turn's.
     pub fn is_short_of_memory(&self) -> bool {
         self.credit.borrowed <= 0 && self.handle().budget.credit() == 0
+    }
+
+    /// Whether even the small messages of a connection need credit, because their subscribers lag.
+    #[inline]
+    pub fn limits_small_messages(&mut self, target: LocalSlot) -> bool {
+        self.credit.borrowed <= 0 && self.is_lagging_without_credit(target)
+    }
+
+    #[cold]
+    fn is_lagging_without_credit(&mut self, target: LocalSlot) -> bool {
+        let tenant = self.tenant_of(target);
+        self.credit.lagging_tenants.contains(&tenant)
+            && (self.is_short_of_memory() || !self.credit.waiters.is_empty())
     }
 
     /// Whether a connection may start work that costs `bytes`. If not, the connection is woken when it may. The caller
@@ -135,7 +148,7 @@ impl ShardState {
     }
 
     pub(super) fn tenant_of(&mut self, target: LocalSlot) -> TenantKey {
-        self.get(target).and_then(|outbox| outbox.presence.as_ref()).map(Presence::tenant).unwrap_or_default()
+        self.get(target).map(|outbox| outbox.tenant()).unwrap_or_default()
     }
 
     pub(super) fn enqueue_connection(&mut self, target: LocalSlot, waiter: CreditWaiter, bytes: usize) {
@@ -189,7 +202,9 @@ impl ShardState {
     pub(super) fn serve_next(&mut self) -> Option<usize> {
         loop {
             let granted = match self.credit.waiters.pop()? {
-                (CreditWaiter::Reader(target), bytes) => self.admit_reader(target).then_some(bytes),
+                (CreditWaiter::Reader(target) | CreditWaiter::NewReader(target), bytes) => {
+                    self.admit_reader(target).then_some(bytes)
+                }
                 (CreditWaiter::Connection(target, work), bytes) => {
                     self.grant(target, work, bytes.max(GRANT_BYTES_MIN))
                 }

@@ -296,6 +296,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             let _ = reply.send(shard.take_census());
         }
         Control::Memory(verdict) => shard.follow_verdict(verdict),
+        Control::ReleasePages(release) => release(),
         Control::AwaitsMemory(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
                 link.awaits_memory.set(link.is_paused_for(PauseReason::Subscriptions));
@@ -361,7 +362,10 @@ fn write_output(shard: &mut ShardState, index: u32) {
     shard.note_written(written);
     shard.sample_written(index, written);
     link.write_blocked.set(result.is_pending());
-    link.note_room();
+    // Waking a connection makes it write again, so a socket that has taken nothing would keep the thread busy.
+    if written > 0 || result.is_ready() {
+        link.note_room();
+    }
     if let Poll::Ready(Err(_)) = result {
         write_failed(shard, index, &link);
     }

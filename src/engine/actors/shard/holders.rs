@@ -1,7 +1,11 @@
 //! The connections of a shard that hold memory, and what a [census](super::census) reports about them.
 
+use std::collections::HashSet;
+use std::sync::Arc;
+
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
+use crate::actors::space::traffic::TenantKey;
 use crate::domain::shedding::ConnectionMemory;
 
 /// A connection that may have pending data. Idle connections are not listed, so that they cost no CPU.
@@ -50,16 +54,20 @@ pub struct ShardCensus {
     /// What the messages in the inbox will cost when they reach their subscribers.
     pub undelivered_bytes: u64,
     /// The connections that could be shed.
-    pub holdings: Vec<(LocalSlot, ConnectionMemory)>,
+    pub holdings: Vec<(LocalSlot, TenantKey, ConnectionMemory)>,
 }
 
 /// What a shard must do after a measurement.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct MemoryVerdict {
     /// Whether the measurement has granted no credit at all.
     pub is_credit_withheld: bool,
     /// Whether all outboxes together exceed `limits.outboxes_bytes_max`.
     pub are_outboxes_full: bool,
+    /// Whether to free the pooled buffers.
+    pub is_scarce: bool,
+    /// See [`crate::domain::shedding::lagging_tenants`].
+    pub lagging_tenants: Arc<HashSet<TenantKey>>,
     /// The connections to close.
     pub shed: Vec<(LocalSlot, CloseReason)>,
 }

@@ -270,6 +270,8 @@ pub enum Control {
     Census(oneshot::Sender<ShardCensus>),
     /// The node has measured its memory, and renewed its budget.
     Memory(MemoryVerdict),
+    /// Calls the allocator on the shard's thread, which alone can release that thread's free pages.
+    ReleasePages(fn()),
     /// The connection's SUBACK waits for memory.
     AwaitsMemory(LocalSlot),
     /// The current limits of the shard's route cache.
@@ -285,7 +287,7 @@ pub enum Control {
 impl Control {
     /// Whether the control must not wait for the messages before it, because it decides how fast they are delivered.
     pub(super) fn is_urgent(&self) -> bool {
-        matches!(self, Self::Census(_) | Self::Memory(_) | Self::NextRound)
+        matches!(self, Self::Census(_) | Self::Memory(_) | Self::ReleasePages(_) | Self::NextRound)
     }
 }
 

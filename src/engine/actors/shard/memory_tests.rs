@@ -11,9 +11,9 @@ use super::delivery::Room;
 use super::flusher::{drain_inbox, may_spend_at_close, turn};
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
 use super::inbox::ShardBatch;
-use super::link::Link;
+use super::link::{BacklogState, Link};
 use super::pause::PauseReason;
-use super::waiters::ConnectionWork;
+use super::waiters::{ConnectionWork, CreditQueue, CreditWaiter};
 use super::{Control, OutboxLimits, ShardState, shards};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
@@ -21,7 +21,7 @@ use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::memory_control::{NodeCensus, StorageWork};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
-use crate::actors::space::traffic::{Presence, Traffic};
+use crate::actors::space::traffic::{Presence, TenantKey, Traffic};
 use crate::domain::memory::{LARGE_PACKET_BYTES, MemoryUse};
 use crate::domain::shedding::BacklogLimit;
 use crate::domain::window::WindowLimits;
@@ -289,6 +289,53 @@ async fn tenants_take_turns_and_a_closed_waiter_is_skipped() {
     assert!(!node.shard.may_spend(clients[0].0, ConnectionWork::Publish, 500_000), "a grant is used once");
     node.measure(80).await;
     assert_eq!(paused(), [false, true, false, false, false]);
+}
+
+/// Small messages filled the outboxes of healthy subscribers, which were then shed.
+#[tokio::test]
+async fn small_messages_need_credit_only_in_a_tenant_whose_subscribers_lag() {
+    for (slow_subscribers, is_limited) in [(3, false), (4, true)] {
+        let mut node = SmallNode::new();
+        let (clients, tenants) = (node.clients(6), [(); 2].map(|()| Arc::new(Traffic::default())));
+        for ((target, _), tenant) in clients.iter().zip([1, 0, 0, 0, 0, 0]) {
+            node.shard.get(*target).unwrap().presence = Some(Presence::new(&tenants[tenant]));
+        }
+        clients[2..][..slow_subscribers].chunks(1).for_each(|it| node.broadcast(it, 2_000_000));
+        node.turn();
+        let (neighbor, publisher) = (clients[0].0, clients[1].0);
+        node.measure(40).await;
+        assert!(!node.shard.limits_small_messages(publisher), "memory is free");
+        node.measure(80).await;
+        assert_eq!([neighbor, publisher].map(|it| node.shard.limits_small_messages(it)), [false, is_limited]);
+    }
+}
+
+/// A stalled subscriber with a backlog kept its thread at full load.
+#[tokio::test]
+async fn a_write_without_progress_does_not_wake_the_backlog() {
+    let mut node = SmallNode::new();
+    let clients = node.clients(1);
+    let (target, link) = &clients[0];
+    node.broadcast(&clients, 1000);
+    node.turn();
+    link.backlog.set(BacklogState::Waits);
+    node.shard.mark_dirty(target.index);
+    node.turn();
+    assert_eq!(link.backlog.get(), BacklogState::Waits);
+    node.peers[0].read_exact(&mut [0; 64]).await.unwrap();
+    node.shard.mark_dirty(target.index);
+    node.turn();
+    assert_eq!(link.backlog.get(), BacklogState::Due);
+}
+
+#[test]
+fn new_readers_give_way_to_started_ones_but_do_not_starve() {
+    let (mut queue, target) = (CreditQueue::default(), LocalSlot { index: 0, generation: 0 });
+    (0..2).for_each(|_| queue.push(TenantKey::default(), CreditWaiter::NewReader(target), 0));
+    (0..20).for_each(|_| queue.push(TenantKey::default(), CreditWaiter::Reader(target), 0));
+    let served = std::iter::from_fn(|| queue.pop()).enumerate();
+    let new = served.filter(|(_, (waiter, _))| matches!(waiter, CreditWaiter::NewReader(_)));
+    assert_eq!(new.map(|(position, _)| position).collect::<Vec<_>>(), [15, 21]);
 }
 
 /// Each connection could buffer 64 KiB of retained messages, whatever the total.

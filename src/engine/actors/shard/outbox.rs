@@ -15,7 +15,7 @@ use super::publish_pace::PublishPace;
 use super::weight::extrapolated_weight;
 use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
-use crate::actors::space::traffic::Presence;
+use crate::actors::space::traffic::{Presence, TenantKey};
 use crate::domain::device_command::Handover;
 use crate::domain::queue::command::Backfill;
 use crate::domain::queue::feed::Feed;
@@ -303,6 +303,10 @@ impl Outbox {
     /// Whether the connection is established. From then on, writing to it requires a lease.
     pub fn is_live(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_live.get())
+    }
+
+    pub(super) fn tenant(&self) -> TenantKey {
+        self.presence.as_ref().map(Presence::tenant).unwrap_or_default()
     }
 
     /// Whether acknowledgements wait for the start of the session's backlog.

@@ -1,15 +1,15 @@
 //! Decides how much a connection may read, so that incoming packets stay within the memory budget.
 //!
 //! Every read is charged. Without credit, reads are small, and a connection whose earlier publishes are unfinished
-//! waits for their acknowledgements. A connection that has begun a large packet waits for [credit](super::credit), and
-//! is then admitted for the rest of that packet. It reserves nothing beyond the next measurement, so a slow or stalled
-//! sender cannot hold the budget.
+//! waits for their acknowledgements. A connection that has begun a large packet, or is about to decrypt a large TLS
+//! record, waits for [credit](super::credit), and is then admitted for the rest of that packet. It reserves nothing
+//! beyond the next measurement, so a slow or stalled sender cannot hold the budget.
 
 use super::link::{LargePacket, Link};
 use super::state::ShardState;
 use super::waiters::CreditWaiter;
 use crate::actors::address::slot::LocalSlot;
-use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_UNFINISHED_BYTES};
+use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_UNFINISHED_BYTES, SMALL_WORK_BYTES};
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
 /// The bytes that are still to be read, if an established connection has buffered the beginning of a large packet.
@@ -17,6 +17,17 @@ fn missing_bytes(link: &Link) -> Option<usize> {
     let tail = link.tail.try_borrow().ok().filter(|_| link.is_live.get())?;
     let total = packet_bytes_needed(&tail, FrameLimits { packet_bytes_max: usize::MAX }).ok()??;
     (total > LARGE_PACKET_BYTES.max(tail.len())).then(|| total - tail.len())
+}
+
+/// What a connection holds once it has begun to read large TLS records: the buffer for a record, its plaintext, and the
+/// beginning of a packet.
+const LARGE_RECORD_BUFFER_BYTES: usize = 64 * 1024;
+
+/// Whether an established connection would have to decrypt a large TLS record to read its next packet.
+fn begins_large_record(link: &Link) -> bool {
+    link.is_live.get()
+        && link.tail.borrow().is_empty()
+        && link.transport.borrow_mut().next_record_bytes().is_some_and(|bytes| bytes > SMALL_WORK_BYTES)
 }
 
 impl ShardState {
@@ -35,21 +46,29 @@ impl ShardState {
         if !self.is_short_of_memory() && !self.credit.waiters.has_readers() {
             return Some(usize::MAX);
         }
+        let is_admitted = matches!(link.large_packet.get(), LargePacket::Admitted { .. });
         let Some(missing) = missing_bytes(link) else {
             let state = self.get(target).and_then(|outbox| outbox.acknowledgements.as_ref());
             if state.is_some_and(|state| state.unfinished_bytes > SMALL_UNFINISHED_BYTES) {
                 link.read_again_at.set(Some(0));
                 return None;
             }
-            return Some(LARGE_PACKET_BYTES);
+            if is_admitted || !begins_large_record(link) {
+                return Some(LARGE_PACKET_BYTES);
+            }
+            self.await_admission(target, link, CreditWaiter::NewReader(target), LARGE_RECORD_BUFFER_BYTES);
+            return None;
         };
-        if matches!(link.large_packet.get(), LargePacket::Admitted { .. }) {
-            return Some(missing);
+        if !is_admitted {
+            self.await_admission(target, link, CreditWaiter::Reader(target), missing);
         }
+        is_admitted.then_some(missing)
+    }
+
+    fn await_admission(&mut self, target: LocalSlot, link: &Link, waiter: CreditWaiter, bytes: usize) {
         link.large_packet.set(LargePacket::Waiting);
-        self.enqueue_connection(target, CreditWaiter::Reader(target), missing);
+        self.enqueue_connection(target, waiter, bytes);
         self.handle().counters.reads_paused.add(1);
-        None
     }
 
     /// Records that a read has left bytes in the connection's buffer.

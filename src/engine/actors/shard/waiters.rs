@@ -1,6 +1,7 @@
 //! A shard's part of the memory budget, and the work that waits for [credit](super::credit).
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::space::traffic::TenantKey;
@@ -32,6 +33,8 @@ pub enum CreditClaim {
 pub(super) enum CreditWaiter {
     /// Reading the rest of a large packet.
     Reader(LocalSlot),
+    /// Beginning to read large TLS records. The connection holds no buffers yet.
+    NewReader(LocalSlot),
     Connection(LocalSlot, ConnectionWork),
     /// Work that allocates its memory later, on any thread. The callback must not use the shard.
     Task(Box<dyn FnOnce(MemoryPromise)>),
@@ -40,11 +43,46 @@ pub(super) enum CreditWaiter {
 /// A tenant's readers have their own queue, so that the packets that are already read do not wait behind all of them.
 type QueueKey = (TenantKey, bool);
 
-/// Each tenant's waiters in order of arrival, with the bytes that they need. The tenants take turns.
+/// A new reader lets this many of its tenant's other readers go first. These free their buffers when they finish,
+/// whereas strict turns would make a whole fleet hold buffers at once.
+const OVERTAKES_MAX: u8 = 15;
+
+/// The waiters of one [`QueueKey`], with the bytes that they need.
+#[derive(Default)]
+struct TenantWaiters {
+    started: VecDeque<(CreditWaiter, usize)>,
+    new_readers: VecDeque<(CreditWaiter, usize)>,
+    /// How often the first new reader has been overtaken.
+    overtakes: u8,
+}
+
+impl TenantWaiters {
+    fn is_empty(&self) -> bool {
+        self.started.is_empty() && self.new_readers.is_empty()
+    }
+
+    fn push(&mut self, waiter: CreditWaiter, bytes: usize) {
+        match waiter {
+            CreditWaiter::NewReader(_) => self.new_readers.push_back((waiter, bytes)),
+            _ => self.started.push_back((waiter, bytes)),
+        }
+    }
+
+    fn pop(&mut self) -> Option<(CreditWaiter, usize)> {
+        if self.started.is_empty() || self.overtakes == OVERTAKES_MAX {
+            self.overtakes = 0;
+            return self.new_readers.pop_front();
+        }
+        self.overtakes += u8::from(!self.new_readers.is_empty());
+        self.started.pop_front()
+    }
+}
+
+/// Each tenant's waiters in order of arrival. The tenants take turns.
 #[derive(Default)]
 pub(super) struct CreditQueue {
     turns: VecDeque<QueueKey>,
-    queues: HashMap<QueueKey, VecDeque<(CreditWaiter, usize)>>,
+    queues: HashMap<QueueKey, TenantWaiters>,
     readers: usize,
 }
 
@@ -58,19 +96,19 @@ impl CreditQueue {
     }
 
     pub(super) fn push(&mut self, tenant: TenantKey, waiter: CreditWaiter, bytes: usize) {
-        let is_reader = matches!(waiter, CreditWaiter::Reader(_));
+        let is_reader = matches!(waiter, CreditWaiter::Reader(_) | CreditWaiter::NewReader(_));
         let queue = self.queues.entry((tenant, is_reader)).or_default();
         if queue.is_empty() {
             self.turns.push_back((tenant, is_reader));
         }
-        queue.push_back((waiter, bytes));
+        queue.push(waiter, bytes);
         self.readers += usize::from(is_reader);
     }
 
     pub(super) fn pop(&mut self) -> Option<(CreditWaiter, usize)> {
         let key @ (_, is_reader) = self.turns.pop_front()?;
         let queue = self.queues.get_mut(&key).expect("a tenant has a turn only while it has waiters");
-        let next = queue.pop_front();
+        let next = queue.pop();
         if queue.is_empty() {
             self.queues.remove(&key);
         } else {
@@ -95,6 +133,8 @@ pub(super) struct ShardCredit {
     /// Set while consecutive measurements grant no credit at all.
     pub withheld_since_tick: Option<u32>,
     pub waiters: CreditQueue,
+    /// The tenants whose small messages need credit too.
+    pub lagging_tenants: Arc<HashSet<TenantKey>>,
 }
 
 impl Default for ShardCredit {
@@ -105,6 +145,7 @@ impl Default for ShardCredit {
             turn_bytes_max: TURN_BYTES_MAX,
             withheld_since_tick: None,
             waiters: CreditQueue::default(),
+            lagging_tenants: Arc::default(),
         }
     }
 }

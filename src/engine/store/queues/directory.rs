@@ -38,6 +38,11 @@ pub trait QueueDirectory: Send + 'static {
         true
     }
 
+    /// How many bytes of messages may wait for a checkpoint, judging by the free memory.
+    fn unsaved_bytes_max(&self) -> Option<u64> {
+        None
+    }
+
     /// A unique term for the messages of outputs; `None` while the cluster's format cannot start one.
     fn new_output_term(&self) -> Option<u64> {
         None

@@ -1,7 +1,7 @@
 //! The leader checks each queue when it changes or a timer fires. A queue whose owner no longer exists is deleted, and
 //! any other queue goes through [`super::trimming`], [`super::requeue`] and [`super::refill`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
@@ -12,6 +12,7 @@ use super::requeue::Requeuer;
 use super::scan::QueueScan;
 use super::trimming::Trimmer;
 use super::turn::{BUDGET_BYTES, CATALOG_RETRY_S, CheckedQueue, LeaderTurn, MaintenanceStep, STEP_BYTES};
+use super::waiting_queues::WaitingQueues;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::{QueueAddress, QueueId, QueuePosition};
 use crate::domain::timestamp::Timestamp;
@@ -23,9 +24,8 @@ const SCANNED_PER_TURN: Threshold = Threshold::new(BUDGET_BYTES.normal() / STEP_
 pub(super) struct Maintenance {
     /// The rest of a check of all queues.
     scan: QueueScan,
-    /// The queues to check, in order and as a set.
-    ready: VecDeque<QueueId>,
-    is_ready: BTreeSet<QueueId>,
+    /// The queues to check.
+    ready: WaitingQueues,
     /// When to check a queue even if it has not changed, indexed by time and by queue.
     timers: BTreeSet<(Timestamp, QueueId)>,
     timer_of: BTreeMap<QueueId, Timestamp>,
@@ -38,9 +38,16 @@ pub(super) struct Maintenance {
 
 impl Maintenance {
     pub(super) fn mark_ready(&mut self, id: QueueId) {
-        if self.is_ready.insert(id) {
-            self.ready.push_back(id);
-        }
+        self.ready.push(id);
+    }
+
+    /// Records that one of the leader's own commands is applied.
+    pub(super) fn note_applied(&mut self) {
+        self.refiller.note_applied();
+    }
+
+    fn has_due_queues(&self) -> bool {
+        self.refiller.has_due_queues() || !self.ready.is_empty()
     }
 
     pub(super) fn mark_all_ready(&mut self) {
@@ -70,8 +77,10 @@ impl Maintenance {
         for id in self.scan.advance(&turn.saved.machine, SCANNED_PER_TURN.get()) {
             self.mark_ready(id);
         }
-        while let Some(id) = self.ready.pop_front_if(|_| turn.step()) {
-            self.is_ready.remove(&id);
+        while self.has_due_queues()
+            && turn.step()
+            && let Some(id) = self.refiller.next_due().or_else(|| self.ready.pop())
+        {
             let Some(queue) = turn.saved.machine.queue(id) else {
                 self.clear_timer(id);
                 self.removing.remove(&id);
@@ -97,7 +106,7 @@ impl Maintenance {
                 None => self.set_timer(id, turn.now.plus_seconds(CATALOG_RETRY_S)),
             }
         }
-        Ok(!self.ready.is_empty() || self.scan.is_running())
+        Ok(self.has_due_queues() || self.scan.is_running())
     }
 
     fn check(&mut self, checked: CheckedQueue<'_>, turn: &mut LeaderTurn<'_>) -> io::Result<()> {

@@ -32,6 +32,7 @@ mod statistics;
 mod terms;
 mod trimming;
 mod turn;
+mod waiting_queues;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -61,6 +61,16 @@ struct Leader {
     statistics: BacklogStatistics,
     /// The spool position last reported to the catalog.
     reported: Stamp,
+    /// See [`LeaderTurn::unapplied_commands`].
+    unapplied_commands: usize,
+}
+
+impl Leader {
+    /// Commands of an earlier leader count too. They can only end a wait early.
+    fn note_own_command_applied(&mut self) {
+        self.unapplied_commands = self.unapplied_commands.saturating_sub(1);
+        self.maintenance.note_applied();
+    }
 }
 
 struct Replica {
@@ -344,6 +354,11 @@ impl PartitionOwner for QueueOwner {
     fn apply(&mut self, partition: u16, origin: Option<CommandOrigin>, command: Bytes) -> io::Result<()> {
         let Some(Replica { saved, leader }) = self.replicas.get_mut(&partition) else { return Ok(()) };
         let origin = origin.map(|origin| (origin.node_id as u32, origin.epoch));
+        if origin.is_none()
+            && let Some(leader) = leader
+        {
+            leader.note_own_command_applied();
+        }
         // Copy the command, or a queued message would keep the whole network frame in memory.
         let batch = decode_batch(Bytes::copy_from_slice(&command)).map_err(damaged)?;
         let mut changed = Vec::new();
@@ -385,6 +400,10 @@ impl PartitionOwner for QueueOwner {
 
     fn unsaved_bytes(&self) -> usize {
         self.replicas.values().map(|replica| replica.saved.machine.unsaved_bytes()).sum()
+    }
+
+    fn unsaved_bytes_max(&self) -> Option<u64> {
+        self.directory.unsaved_bytes_max()
     }
 
     fn backlog_bytes(&self, partition: u16) -> Option<u64> {
@@ -450,7 +469,15 @@ impl PartitionOwner for QueueOwner {
                 actions.propose(partition, command);
             }
             let Some(Leader {
-                feeds, assigners, readers, maintenance, spool, inspections, statistics, ..
+                feeds,
+                assigners,
+                readers,
+                maintenance,
+                spool,
+                inspections,
+                statistics,
+                unapplied_commands,
+                ..
             }) = leader
             else {
                 continue;
@@ -469,6 +496,7 @@ impl PartitionOwner for QueueOwner {
                 now,
                 may_expire,
                 spent_bytes: 0,
+                unapplied_commands: *unapplied_commands,
             };
             let failed = |cause| PartitionReadError { partition, cause };
             // Each task gets the whole budget, so that no task starves another.
@@ -489,6 +517,7 @@ impl PartitionOwner for QueueOwner {
                 self.backlog_budget.settle(partition, turn.spent_bytes);
             }
             is_busy |= feeds.has_backlog_fetches();
+            *unapplied_commands = turn.unapplied_commands;
         }
         if elapsed - self.checked_at >= GAUGE_INTERVAL {
             let catalog = self.directory.view();

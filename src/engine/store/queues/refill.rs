@@ -8,9 +8,10 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use super::turn::{CheckedQueue, LeaderTurn, MaintenanceStep, READ_BYTES, is_connected};
+use super::waiting_queues::WaitingQueues;
 use crate::domain::catalog::{Catalog, StoredMessage};
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::command::{Backfill, QueueChange, QueueCommand};
+use crate::domain::queue::command::{Backfill, QueueChange, QueueCommand, appended_bytes};
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, QueuedMessage};
 use crate::domain::session::SessionId;
 
@@ -18,6 +19,8 @@ use crate::domain::session::SessionId;
 const PAGE_MESSAGES: Threshold<u64> = Threshold::new(256, 4);
 /// A page ends with the message that reaches this size.
 const PAGE_BYTES: Threshold<u64> = Threshold::new(256 * 1024, 2048);
+/// One leader's pages may take this fraction of what all partitions may leave unsaved.
+const UNSAVED_FRACTION: u64 = 32;
 /// The budget cost of scanning the catalog for one backfill page.
 const BACKFILL_SCAN_BYTES: Threshold = Threshold::new(READ_BYTES.normal() / 8, 128);
 /// A session that has missed more values gets a backfill of the affected subscriptions instead.
@@ -27,6 +30,13 @@ const MISSED_MAX: usize = 256;
 pub(super) struct Refiller {
     /// The page of each queue that is proposed but not applied.
     proposed: BTreeMap<QueueId, ProposedPage>,
+    /// The bytes of the pages in this round.
+    round_bytes: usize,
+    is_round_full: bool,
+    /// The round ends when this many more of the leader's commands are applied.
+    awaited_commands: usize,
+    /// The queues that wait for a later round.
+    deferred: WaitingQueues,
 }
 
 enum ProposedPage {
@@ -38,6 +48,24 @@ enum ProposedPage {
 impl Refiller {
     pub(super) fn forget(&mut self, id: QueueId) {
         self.proposed.remove(&id);
+    }
+
+    /// Records that one of the leader's own commands is applied.
+    pub(super) fn note_applied(&mut self) {
+        self.awaited_commands = self.awaited_commands.saturating_sub(1);
+        if self.awaited_commands == 0 {
+            (self.round_bytes, self.is_round_full) = (0, false);
+        }
+    }
+
+    /// Whether a deferred queue can have its page now.
+    pub(super) fn has_due_queues(&self) -> bool {
+        !self.is_round_full && !self.deferred.is_empty()
+    }
+
+    /// The deferred queue to check next.
+    pub(super) fn next_due(&mut self) -> Option<QueueId> {
+        if self.is_round_full { None } else { self.deferred.pop() }
     }
 
     /// Proposes the next page of stored messages if the queue needs one and has room.
@@ -66,6 +94,10 @@ impl Refiller {
         if !is_due || state.messages() >= page_messages(limits) || state.bytes() > limits.bytes_max / 4 {
             return MaintenanceStep::Idle;
         }
+        if self.is_round_full {
+            self.deferred.push(id);
+            return MaintenanceStep::Idle;
+        }
         // An outdated catalog could deliver an old value after the queue has received the newer one.
         if let Some(retry) = turn.wait_for_catalog() {
             return retry;
@@ -83,7 +115,10 @@ impl Refiller {
         // The last message of a page may be large.
         if state.messages() == 0 || state.bytes() + appended_size(id, &commands).1 <= limits.bytes_max {
             self.proposed.insert(id, page);
+            self.round_bytes += appended_bytes(&commands);
+            self.is_round_full = self.round_bytes >= round_bytes_max(turn);
             turn.propose(turn.catalog().stamp(), commands);
+            self.awaited_commands = turn.unapplied_commands;
         }
         MaintenanceStep::Idle
     }
@@ -93,8 +128,15 @@ fn page_messages(limits: QueueLimits) -> u64 {
     limits.messages_max.map_or(PAGE_MESSAGES.get(), |max| (max / 2).clamp(1, PAGE_MESSAGES.get()))
 }
 
-fn page_bytes(limits: QueueLimits) -> usize {
-    (limits.bytes_max / 4).clamp(1, PAGE_BYTES.get()) as usize
+/// A leader proposes pages of about this total size, and then waits until they are applied. A whole fleet may need
+/// pages at once, and each page is in memory several times until it is saved.
+pub(super) fn round_bytes_max(turn: &LeaderTurn<'_>) -> usize {
+    let affordable = turn.directory.unsaved_bytes_max().map_or(u64::MAX, |bytes| bytes / UNSAVED_FRACTION);
+    affordable.min(PAGE_BYTES.get()) as usize
+}
+
+fn page_bytes(limits: QueueLimits, turn: &LeaderTurn<'_>) -> usize {
+    (limits.bytes_max / 4).clamp(1, round_bytes_max(turn) as u64) as usize
 }
 
 /// The number and bytes of the messages that `commands` append to a queue.
@@ -135,8 +177,13 @@ fn backfill_page(
 ) -> Vec<QueueCommand> {
     let id = QueueId::of(session);
     let count = page_messages(limits) as usize;
-    let (messages, after) =
-        turn.catalog().backfill(session, &backfill, count, page_bytes(limits), turn.directory.settings());
+    let (messages, after) = turn.catalog().backfill(
+        session,
+        &backfill,
+        count,
+        page_bytes(limits, turn),
+        turn.directory.settings(),
+    );
     let change = match after {
         Some(after) => QueueChange::Backfill(Backfill { after, ..backfill }),
         None => QueueChange::EndBackfill(backfill),
@@ -225,7 +272,7 @@ fn missed_page(
     let mut handled = Vec::new();
     let mut bytes = 0;
     for value in missed {
-        if commands.len() as u64 >= page_messages(limits) || bytes >= page_bytes(limits) {
+        if commands.len() as u64 >= page_messages(limits) || bytes >= page_bytes(limits, turn) {
             break;
         }
         handled.push(Arc::clone(value));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::destinations::{Destinations, QueueSearch};
-use super::refill::start_backfill;
+use super::refill::{round_bytes_max, start_backfill};
 use super::turn::{BUDGET_BYTES, LeaderTurn};
 use crate::domain::catalog::SpoolItem;
 use crate::domain::id::DeviceId;
@@ -67,7 +67,9 @@ impl SpoolReader {
         self.seen = self.seen.max(applied).max(catalog.spool_taken(turn.partition));
         let mut commands = Vec::new();
         let mut items = catalog.spool_after(self.seen).peekable();
+        let mut page_bytes = 0;
         while let Some(&(stamp, item)) = items.peek()
+            && page_bytes < round_bytes_max(turn)
             && turn.step()
             && let Some(copies) = self.find_copies(stamp, item, turn, known)
         {
@@ -79,7 +81,11 @@ impl SpoolReader {
             {
                 self.awaited = stamp;
             }
+            let earlier = commands.len();
             take(stamp, item, turn, &copies, &self.ids, &mut commands);
+            if let SpoolItem::Subscribed { .. } = &**item {
+                page_bytes += appended_bytes(&commands[earlier..]);
+            }
         }
         self.has_more = items.peek().is_some();
         // The item of an unfinished search may have been discarded.

@@ -78,6 +78,8 @@ pub(super) struct LeaderTurn<'a> {
     /// See [`QueueDirectory::may_expire`]. All queues are checked again when this becomes true.
     pub(super) may_expire: bool,
     pub(super) spent_bytes: usize,
+    /// The commands from [`Self::propose`], also in earlier turns, that are not applied yet.
+    pub(super) unapplied_commands: usize,
 }
 
 impl<'a> LeaderTurn<'a> {
@@ -189,6 +191,7 @@ impl<'a> LeaderTurn<'a> {
     /// Proposes commands that take effect together. The budget of a turn bounds their size.
     pub(super) fn propose(&mut self, stamp: Stamp, commands: Vec<QueueCommand>) {
         self.spent_bytes += appended_bytes(&commands);
+        self.unapplied_commands += 1;
         self.actions.propose(self.partition, encode_batch(&QueueBatch { stamp, commands }));
     }
 }

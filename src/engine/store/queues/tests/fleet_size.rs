@@ -13,7 +13,7 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{BackfillSettings, Catalog};
 use crate::domain::index::Matches;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::command::{QueueBatch, QueueChange, QueueCommand};
+use crate::domain::queue::command::{Backfill, QueueBatch, QueueChange, QueueCommand};
 use crate::domain::queue::partition::Partition;
 use crate::domain::queue::{QueueId, QueuedMessage};
 use crate::domain::session::SessionId;
@@ -120,6 +120,7 @@ fn run_turns(
             now: at(0),
             may_expire: true,
             spent_bytes,
+            unapplied_commands: 0,
         };
         let (visited, has_more) = visits::during(|| work(&mut turn));
         most = most.max(visited);
@@ -182,6 +183,29 @@ fn a_check_of_all_queues_reaches_each_in_bounded_turns() {
         of_turn
     });
     assert_eq!(work[0], work[1]);
+}
+
+/// When a fleet subscribed at once, the leader proposed a page for every queue, and the node exceeded its memory limit.
+#[test]
+fn backfills_of_many_queues_are_proposed_in_rounds() {
+    let mut fleet = SleepingFleet::new(40, QoS::AtLeastOnce);
+    fleet.broadcast(vec![7; 100_000].into());
+    let (node, mut saved) = (FleetNode::new(&fleet), empty_partition());
+    let backfill = Backfill { filters: vec![BROADCAST.into()], since: (u64::MAX, 0), after: "".into() };
+    for id in node.queues() {
+        let command = QueueCommand::Change(id, QueueChange::Backfill(backfill.clone()));
+        apply(&mut saved.machine, &mut BacklogStatistics::default(), command);
+    }
+    let (mut maintenance, mut pages) = (Maintenance::default(), Vec::new());
+    maintenance.mark_all_ready();
+    while pages.last() != Some(&0) {
+        let (_, commands) = run_turns(&node, &saved, 0, |turn| maintenance.run(turn).unwrap());
+        let count = commands.iter().filter(|it| matches!(it, QueueCommand::Append(..))).count();
+        (0..count).for_each(|_| maintenance.note_applied());
+        pages.push(count);
+    }
+    assert!(pages.iter().all(|count| *count <= 3), "{pages:?}");
+    assert_eq!(pages.iter().sum::<usize>(), node.queues().len());
 }
 
 /// One changed queue made the leader count its whole partition again, and look up the owner of every waiting queue.

@@ -87,6 +87,7 @@ fn check_after(mut commands: Vec<QueueCommand>, check: impl FnOnce(CheckedQueue<
         now: start.plus_seconds(WEEK_S.into()),
         may_expire: true,
         spent_bytes: 0,
+        unapplied_commands: 0,
     };
     check(CheckedQueue { id: ID, queue, limits: QueueLimits::DEVICE, session: None }, &mut turn);
 }
