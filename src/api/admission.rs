@@ -5,7 +5,6 @@
 //! includes its JSON. All other calls never wait: health checks, status, deletions, long polls and streams.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
@@ -22,10 +21,10 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
-use tower::{Layer, Service};
+use tonic::codegen::http::Request;
 
 use super::access::method::{Method, Needed, path_of};
+use super::middleware::{Middleware, ResponseFuture};
 use super::rest::ConversionFlag;
 use super::{device_csv, rest, validate};
 
@@ -56,14 +55,14 @@ fn is_listing(method: &MethodDescriptor) -> bool {
     }
 }
 
-/// Puts the admission in front of the API.
+/// Makes listings and large requests wait for their memory.
 #[derive(Clone)]
-pub struct AdmissionLayer {
+pub struct Admission {
     queue: Arc<HoldQueue>,
     request_bytes_max: usize,
 }
 
-impl AdmissionLayer {
+impl Admission {
     pub fn new(budget: &Arc<MemoryBudget>, request_bytes_max: usize) -> Self {
         Self { queue: Arc::new(HoldQueue::new(budget)), request_bytes_max }
     }
@@ -83,42 +82,19 @@ impl AdmissionLayer {
     }
 }
 
-impl<S> Layer<S> for AdmissionLayer {
-    type Service = Admission<S>;
-
-    fn layer(&self, inner: S) -> Admission<S> {
-        Admission { inner, layer: self.clone() }
-    }
-}
-
-/// A service wrapped by [`AdmissionLayer`].
-#[derive(Clone)]
-pub struct Admission<S> {
-    inner: S,
-    layer: AdmissionLayer,
-}
-
-impl<S> Service<Request<Body>> for Admission<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Some(demand) = self.layer.demand(&request) else { return self.inner.call(request).boxed() };
-        let (queue, (sender, mut admitted)) = (Arc::clone(&self.layer.queue), oneshot::channel());
+impl Middleware for Admission {
+    fn call(
+        &self,
+        mut request: Request<Body>,
+        next: impl FnOnce(Request<Body>) -> ResponseFuture,
+    ) -> ResponseFuture {
+        let Some(demand) = self.demand(&request) else { return next(request) };
+        let (queue, (sender, mut admitted)) = (Arc::clone(&self.queue), oneshot::channel());
         let conversion = ConversionFlag::default();
         request.extensions_mut().insert(conversion.clone());
         let gated =
             |inner| Body::new(GatedBody { inner, demand, queue, sender: Some(sender), waiting: None });
-        let answering = self.inner.call(request.map(gated));
+        let answering = next(request.map(gated));
         Box::pin(async move {
             let mut answering = pin!(answering);
             let work = tokio::select! {

@@ -1,20 +1,17 @@
 //! Adds headers to every gRPC and REST response: the request ID, and whether the node's data is stale.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::{Code, Status};
-use tower::{Layer, Service};
 
 use super::access::method::Method;
+use super::middleware::{Middleware, ResponseFuture};
 use super::operators::Operators;
 use super::request_id::{REQUEST_ID, RequestId};
 
@@ -23,41 +20,18 @@ const STALE_SINCE: &str = "stale-since";
 
 /// The outermost layer of the API.
 #[derive(Clone)]
-pub struct HeadersLayer(pub Arc<dyn Operators>);
+pub struct ResponseHeaders(pub Arc<dyn Operators>);
 
-impl<S> Layer<S> for HeadersLayer {
-    type Service = WithHeaders<S>;
-
-    fn layer(&self, inner: S) -> WithHeaders<S> {
-        WithHeaders { inner, operators: Arc::clone(&self.0) }
-    }
-}
-
-/// A service wrapped by [`HeadersLayer`].
-#[derive(Clone)]
-pub struct WithHeaders<S> {
-    inner: S,
-    operators: Arc<dyn Operators>,
-}
-
-impl<S> Service<Request<Body>> for WithHeaders<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+impl Middleware for ResponseHeaders {
+    fn call(
+        &self,
+        mut request: Request<Body>,
+        next: impl FnOnce(Request<Body>) -> ResponseFuture,
+    ) -> ResponseFuture {
         let id = RequestId::of(request.headers());
         request.extensions_mut().insert(id.clone());
         let is_unary = Method::of(request.uri().path()).is_unary;
-        let (answering, operators) = (self.inner.call(request), Arc::clone(&self.operators));
+        let (answering, operators) = (next(request), Arc::clone(&self.0));
         Box::pin(async move {
             let mut response = answering.await?;
             let stale_since = operators.stale_since().map(|since| since.rfc3339());

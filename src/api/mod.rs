@@ -5,8 +5,8 @@
 //! [`body`] buffers the request, [`iam`] identifies the caller, [`access`] checks the role, [`consistency`] decides
 //! whether to catch up with the leader, [`validate`] checks the fields, and a handler in [`grpc`] responds. [`error`]
 //! maps failures to status codes. [`audit`] and `tracing` record the call under its [`request_id`], which [`headers`]
-//! adds to the response. Listings and large requests wait in [`admission`] while memory is short. Before all that,
-//! [`small_frames`] merges the frames of streamed requests.
+//! adds to the response. Listings and large requests wait in [`admission`] while memory is short. These two
+//! are [`middleware`]. Before all that, [`small_frames`] merges the frames of streamed requests.
 //!
 //! Handlers use these modules:
 //! * [`convert`], [`credential`], [`update_mask`] and [`packed`] convert between API and domain types.
@@ -37,6 +37,7 @@ pub mod grpc;
 mod headers;
 pub mod iam;
 mod member_reports;
+mod middleware;
 mod names;
 pub mod operators;
 mod output_reports;

@@ -46,7 +46,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tower::ServiceBuilder;
 
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
-use super::admission::AdmissionLayer;
+use super::admission::Admission;
 use super::device_csv;
 use super::grpc::access::AccessApi;
 use super::grpc::audit::AuditApi;
@@ -88,8 +88,9 @@ use super::grpc::status::StatusApi;
 use super::grpc::token::TokenApi;
 use super::grpc::twin::TwinApi;
 use super::grpc::usage::UsageApi;
-use super::headers::HeadersLayer;
+use super::headers::ResponseHeaders;
 use super::iam::CatalogTokens;
+use super::middleware::MiddlewareLayer;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
 use super::validate::descriptors;
@@ -179,7 +180,7 @@ pub async fn serve(
         // Expire before the server's own timeout, which would respond in gRPC format.
         call_timeout: limits.call_timeout.mul_f64(0.95),
     };
-    let headers = HeadersLayer(Arc::clone(&backend.operators));
+    let headers = ResponseHeaders(Arc::clone(&backend.operators));
     let bearers = CatalogTokens::new(backend.catalog, backend.operators);
     let server = Server::builder()
         .accept_http1(true)
@@ -191,8 +192,8 @@ pub async fn serve(
         .http2_max_header_list_size(limits.header_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.reset_streams_max));
     let service = ServiceBuilder::new()
-        .layer(headers)
-        .layer(AdmissionLayer::new(&backend.budget, limits.request_bytes_max))
+        .layer(MiddlewareLayer(headers))
+        .layer(MiddlewareLayer(Admission::new(&backend.budget, limits.request_bytes_max)))
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
         .layer(TraceLayer)

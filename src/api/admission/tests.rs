@@ -1,11 +1,14 @@
 //! Tests which calls wait for memory, and for how long they hold it.
 
+use std::convert::Infallible;
+
 use futures::future::join_all;
 use futures::stream;
 use http_body_util::{Full, StreamBody};
 use rookery_engine::budget::MemoryAllowance;
 use tokio::time::Instant;
 use tonic::Code;
+use tonic::codegen::http::Response;
 
 use super::*;
 use crate::api::body::collect;
@@ -31,7 +34,7 @@ async fn outcomes(
 ) -> Vec<(u64, Option<Code>)> {
     let (budget, held_bytes_max) = (Arc::new(MemoryBudget::default()), held_bytes_max as u64);
     budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
-    let handler = tower::service_fn(move |request: Request<Body>| async move {
+    let handler = move |request: Request<Body>| async move {
         if request.headers().contains_key(CONVERTS) {
             request.extensions().get::<ConversionFlag>().unwrap().begin();
         }
@@ -40,14 +43,15 @@ async fn outcomes(
         }
         _ = timeout(Duration::from_secs(handler_s), std::future::pending::<()>()).await;
         Ok(Response::new(Body::empty()))
-    });
-    let mut service = AdmissionLayer::new(&budget, REQUEST_BYTES_MAX).layer(handler);
+    };
+    let admission = Admission::new(&budget, REQUEST_BYTES_MAX);
     let start = Instant::now();
     let outcome = |response: Result<Response<Body>, Infallible>| {
         let status = Status::from_header_map(response.unwrap().headers());
         (start.elapsed().as_secs(), status.map(|it| it.code()))
     };
-    let outcomes = join_all(requests.into_iter().map(|it| service.call(it).map(outcome))).await;
+    let call = |request| admission.call(request, |it| handler(it).boxed()).map(outcome);
+    let outcomes = join_all(requests.into_iter().map(call)).await;
     assert_eq!(budget.held_bytes(), 0);
     outcomes
 }
