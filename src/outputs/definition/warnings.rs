@@ -5,12 +5,14 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::principal::SpaceId;
 
 use super::Definition;
+use super::target::TargetKeys;
 use crate::expression::Expression;
 
 impl Definition {
     /// The warnings that `apply`, `output get` and `output preview` share. The cost does not depend on the fleet.
     pub fn setting_warnings(&self, catalog: &Catalog, space: &SpaceId) -> Vec<InvalidKey> {
         let mut warnings = self.republish_warnings(catalog, space);
+        warnings.extend(placeholder_in_prefix(&self.target));
         for (setting, expression) in self.expressions() {
             let is_topic = setting == "republish.topic";
             let found = [
@@ -39,6 +41,13 @@ fn template_placeholder(expression: &Expression) -> Option<String> {
     Some(format!(
         "{placeholder:?} is literal text; join the parts of a topic with +, as in 'seen/' + device.id"
     ))
+}
+
+fn placeholder_in_prefix(target: &TargetKeys) -> Option<InvalidKey> {
+    let TargetKeys::Mqtt(bridge) = target else { return None };
+    let warning =
+        "${…} is literal text; the remote topic is this constant prefix followed by the local topic";
+    bridge.prefix.contains("${").then(|| InvalidKey::new("mqtt.prefix", warning))
 }
 
 fn missing_name(expression: &Expression, catalog: &Catalog, space: &SpaceId) -> Option<String> {
@@ -89,6 +98,18 @@ mod tests {
         ] {
             let found = warnings(when, topic);
             assert!(found.len() == 1 && found[0].contains(expected), "{when} {topic}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn a_placeholder_in_the_prefix_of_a_bridge_causes_a_warning() {
+        let space = SpaceId::Broker(BrokerId::new("b"));
+        for (prefix, expected) in [("up/${clientid}/", &["mqtt.prefix"][..]), ("up/$/", &[])] {
+            let keys =
+                json!({ "topics": ["#"], "mqtt": { "url": "mqtt://remote.example", "prefix": prefix } });
+            let definition = with_deep_stack(|| Definition::read(&keys, &space)).unwrap();
+            let found = definition.setting_warnings(&Catalog::default(), &space);
+            assert_eq!(found.iter().map(|it| it.key.as_str()).collect::<Vec<_>>(), expected, "{prefix}");
         }
     }
 
