@@ -99,6 +99,23 @@ fn a_ca_is_added_only_with_the_last_batch_of_its_list() {
 }
 
 #[test]
+fn an_interrupted_addition_provisions_nothing_and_can_be_repeated() {
+    let addition = CrlUpload { adds_authority: true, ..upload("r", 0..5000) };
+    for applied in 1..3 {
+        let mut fixture = Fixture::new();
+        for command in fixture.planned(&addition).into_iter().take(applied) {
+            fixture.apply(command).unwrap();
+        }
+        assert!(fixture.is_listed(0) && !fixture.is_listed(4999));
+        assert!(fixture.catalog.authorities_of(&addition.registry).is_empty());
+        assert_eq!(fixture.planned(&addition).len(), 3 - applied);
+        fixture.store_lists(&addition);
+        assert!(fixture.is_listed(4999));
+        assert_eq!(fixture.provision_at(1, 0), Err(ProvisioningError::Revoked.into()));
+    }
+}
+
+#[test]
 fn an_interrupted_upload_resumes_and_a_repeated_one_needs_no_entry() {
     let (mut fixture, large) = (Fixture::new(), upload("r", 0..5000));
     let mut commands = fixture.planned(&large).into_iter();
