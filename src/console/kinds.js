@@ -57,12 +57,13 @@ export async function spaces(kind, signal) {
 /**
  * Declares the folders of all registries and broker namespaces, for a page whose responses do not name folders.
  * @param {AbortSignal} signal the page's signal
+ * @returns {Promise<any[]>} the registries, if they were needed and could be read
  */
 export async function loadSpaceFolders(signal) {
   // A global role is the same in every folder, so the folders matter only if pages must name them.
   if (!caller.grants.length) {
     await countFolders(signal);
-    if (!seesSeveralFolders) return;
+    if (!seesSeveralFolders) return [];
   }
   // If a request fails, a role in any folder counts, so the page hides no control that the server would allow.
   const failed = (error) => {
@@ -71,6 +72,7 @@ export async function loadSpaceFolders(signal) {
   };
   const lists = await Promise.all(['registry', 'broker'].map((kind) => spaces(kind, signal).catch(failed)));
   setPageSpaces(lists.flat(), signal);
+  return lists[0];
 }
 
 /** The folder in which something new is made, unless somebody says another. */

@@ -37,6 +37,8 @@ def cluster_and_folders(stage):
         city.node.run("device", "create", "pump", "--id", "copied-pump", "--registry-id", "copy")
         visit(browser, "devices?search=pump")
         same(folders(browser), ["default", "staging"])
+        # With hundreds of folders, listing each twice delayed the page.
+        same(browser.script("return requests.filter(({ url }) => String(url).includes('folderId=staging')).length"), 1)
         browser.press("New rollout")
         dialog_says(browser, "city (default)", "city (staging)")
         visit(browser, "devices?search=pump")

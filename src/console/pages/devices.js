@@ -51,8 +51,9 @@ export async function devices({ query, signal }) {
   const list = make('div');
   const count = make('p.soft', { role: 'status' });
   const view = new List(wanted, list, count, signal);
-  await loadSpaceFolders(signal);
-  const [registries] = await Promise.all([spaces('registry', signal), view.read()]);
+  // Listing the registries takes a request for each folder.
+  const loaded = await loadSpaceFolders(signal);
+  const [registries] = await Promise.all([loaded.length ? loaded : spaces('registry', signal), view.read()]);
   const editable = registries.filter(({ id }) => mayEdit(id));
   const preselected = () => (mayEdit(wanted.registryId) ? wanted.registryId : '');
   poll(REFRESH_S, signal, () => view.update());
