@@ -15,7 +15,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::domain::memory::COPIES_PER_READ;
+/// The credit is a quarter of the room that a measurement has found. Work that cannot wait may use the other three.
+const OVERDRAFT_FACTOR: i64 = 3;
 
 /// What a measurement allows until the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl MemoryBudget {
         let credit = signed(allowance.credit_bytes);
         self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
         self.credit.store(credit, Ordering::Relaxed);
-        self.overdraft_max.store(credit.saturating_mul(signed(COPIES_PER_READ - 1)), Ordering::Relaxed);
+        self.overdraft_max.store(credit.saturating_mul(OVERDRAFT_FACTOR), Ordering::Relaxed);
         self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
         self.room_to_hold.notify_waiters();
     }

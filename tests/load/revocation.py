@@ -113,7 +113,8 @@ def add_authority(cluster: Cluster, *options: str) -> None:
 
 def connect_ratio(cluster: Cluster, clients: list[Client], listed: ssl.SSLContext, connects: int, rounds: int) -> float:
     """The median over the rounds, each of which measures with and without the list. Expects a stored list."""
-    node, samples, has_list = cluster.nodes[0].server, {True: [], False: []}, True
+    node, has_list = cluster.nodes[0].server, True
+    samples: dict[bool, list[float]] = {True: [], False: []}
     measure_us(node, clients, 2)
     # The order alternates, so that a drift of the machine's speed favours neither side.
     for wants_list in (bool((step + 1) // 2 % 2) for step in range(2 * rounds)):
