@@ -171,6 +171,24 @@ impl ShardState {
         }
     }
 
+    /// As [`Self::settle`] for each of `settled`, but sends consecutive PUBACKs of a connection together.
+    pub(super) fn settle_all(&mut self, settled: &[PendingSlot]) {
+        for run in settled.chunk_by(|one, next| one.target == next.target) {
+            let target = run[0].target;
+            let Some(state) = self.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
+                run.iter().for_each(|pending| self.settle(*pending));
+                continue;
+            };
+            let mut is_due = false;
+            for pending in run {
+                is_due = state.settle(pending.number);
+            }
+            if is_due {
+                self.send_due(target);
+            }
+        }
+    }
+
     /// As [`Self::settle`], for a rejected message. Only MQTT 5 acknowledgements can carry the error.
     pub fn refuse(&mut self, pending: PendingSlot, reason: Reason, text: &str) {
         if let Some(outbox) = self.get(pending.target).filter(|outbox| outbox.version().has_properties()) {

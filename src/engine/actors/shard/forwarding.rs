@@ -58,9 +58,8 @@ impl ShardState {
         self.nodes.ship();
         let mut pending = mem::take(&mut self.settled);
         self.nodes.take_settled(&mut pending, &self.shards[usize::from(self.number)].forward_times);
-        for slot in pending.drain(..) {
-            self.settle(slot);
-        }
+        self.settle_all(&pending);
+        pending.clear();
         self.settled = pending;
         self.resume_publishers();
     }
