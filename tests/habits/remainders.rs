@@ -74,6 +74,32 @@ fn a_burst_outlives_its_connection_and_precedes_later_values_of_its_topics() {
     });
 }
 
+/// A takeover stored the waiting correction at once, and the rest of the burst then overwrote it.
+#[test]
+fn a_correction_survives_the_takeover_of_its_waiting_connection() {
+    let (node, machine) = node_on_machine();
+    run(async {
+        let yard = create_broker(&Api::connect(&node)).await;
+        let mut viewer = Client::connected_tcp(&node, &login(&yard, "watcher")).await;
+        viewer.subscribe_one("status").await;
+        let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+        let mut corrector = Connection::connected(&node, Transport::Tcp, &login(&yard, "corrector")).await;
+        machine.set_fsync_time(SLOW_FSYNC);
+        let ending =
+            [retained("price", b"old", 0), retained("status", b"done", 0), packet::DISCONNECT.into()];
+        let burst = [&pictures()[..], &pictures(), &ending].concat();
+        job.send(&burst).await;
+        until_read(&node, &burst).await;
+        drop(job);
+        corrector.send(&[retained("price", b"new", 0), packet::DISCONNECT.into()]).await;
+        let _again = Connection::connected(&node, Transport::Tcp, &login(&yard, "corrector")).await;
+        assert!(counter(&node, "messages_received") < 2 * PICTURES, "the takeover precedes the burst's end");
+        machine.set_fsync_time(Duration::ZERO);
+        assert_eq!(viewer.receive().await.text(), "done");
+        assert_eq!(retained_payload(&node, &yard, "price").await, b"new");
+    });
+}
+
 /// A client's own keep-alive runs on during a pause, and Paho dropped the connection.
 #[test]
 fn a_paused_publisher_gets_each_pingresp_once_and_its_will_follows_the_burst() {

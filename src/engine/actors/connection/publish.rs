@@ -14,6 +14,7 @@ use crate::actors::environment::Environment;
 use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
 use crate::actors::refusal::MessageRefusal;
+use crate::actors::remainders::{Resume, StoreTurn};
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
@@ -281,8 +282,10 @@ impl LiveSession {
         if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
             return Flow::Later(PauseReason::EarlierMessages);
         }
-        if !self.logged.is_forgotten() && !self.follows_remainders(environment, shard, slot, packet.topic) {
-            return Flow::Later(PauseReason::Remainder);
+        match self.turn_among_remainders(environment, shard, slot, packet.topic) {
+            StoreTurn::Now => {}
+            StoreTurn::Later => return Flow::Later(PauseReason::Remainder),
+            StoreTurn::Superseded => return Flow::Continue,
         }
         let request = StoreRequest {
             space: &self.space.id,
@@ -313,21 +316,23 @@ impl LiveSession {
         self.store(environment, shard, slot, route, (packet, tag), reservation)
     }
 
-    /// Whether no client that has left still has a message for `topic`. Otherwise the connection is resumed later.
-    fn follows_remainders(
+    /// Orders a message after those of clients that have left. If it must wait, the connection is resumed later.
+    fn turn_among_remainders(
         &self,
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
         topic: &str,
-    ) -> bool {
-        let Some(link) = shard.get(slot.into()).and_then(|outbox| outbox.link.as_ref()) else { return true };
-        let ahead = link.ahead.borrow();
-        let own = ahead.as_ref().and_then(|ahead| ahead.remainder.as_ref());
-        environment.remainders.lets_store(&self.identity.principal, topic, own, || {
+    ) -> StoreTurn {
+        let link = shard.get(slot.into()).and_then(|outbox| outbox.link.as_ref());
+        let ahead = link.map(|link| link.ahead.borrow());
+        let own = ahead.as_ref().and_then(|ahead| ahead.as_ref()?.remainder.as_ref());
+        let resumer = || -> Resume {
             let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
             Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::Remainder)))
-        })
+        };
+        let may_wait = !self.logged.is_forgotten();
+        environment.remainders.take_turn(&self.identity.principal, topic, own, may_wait.then_some(resumer))
     }
 
     /// Proposes a stored message to the Raft log. The message is delivered when its entry is applied (U-T22).
