@@ -20,7 +20,7 @@ use rookery_cluster::partitions::RequestOrigin;
 use super::turn::{BACKLOG_BYTES, LeaderTurn};
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::exchanges::Exchanges;
-use crate::domain::queue::feed::QueuePage;
+use crate::domain::queue::feed::{PAGE_BYTES_MIN, QueuePage};
 use crate::domain::queue::state::{Queue, QueueState};
 use crate::domain::queue::{QueueId, QueuePosition};
 use crate::store::wire::queue_request::{Fetch, FetchKind, QueueAnswer};
@@ -34,6 +34,9 @@ pub(super) struct Feeds {
     waiting: BTreeMap<QueueId, Waiting>,
     /// Queues whose fetch may be answerable now. Each queue is listed once.
     ready: VecDeque<QueueId>,
+    /// Ready queues with a large next page in memory. They wait separately, so that a large broadcast does not delay
+    /// small messages.
+    large: VecDeque<QueueId>,
     /// Ready queues whose next page is on disk. They wait separately, so that backlogs do not delay live messages.
     on_disk: VecDeque<QueueId>,
     /// Queues waiting for their previous connection to detach, with the deadline.
@@ -107,13 +110,31 @@ impl Feeds {
         for _ in 0..self.ready.len() {
             let Some(id) = self.ready.pop_front_if(|_| turn.step()) else { break };
             let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
-            if found.is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, &queue)) {
+            if found.as_ref().is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, queue)) {
                 self.on_disk.push_back(id);
+            } else if found.is_some_and(|(waiting, queue)| is_large(&waiting.fetch, &queue)) {
+                self.large.push_back(id);
             } else if !self.serve_one(id, turn)? {
                 self.ready.push_back(id);
             }
         }
-        Ok(!self.ready.is_empty())
+        self.serve_large(turn)?;
+        Ok(!self.ready.is_empty() || !self.large.is_empty())
+    }
+
+    /// Uses the rest of the turn's budget, but answers at least one fetch.
+    fn serve_large(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
+        for served in 0..self.large.len() {
+            let Some(id) = self.large.pop_front_if(|_| turn.step() || served == 0) else { break };
+            // A checkpoint may have saved the page meanwhile.
+            let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
+            if found.is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, &queue)) {
+                self.on_disk.push_back(id);
+            } else if !self.serve_one(id, turn)? {
+                self.large.push_back(id);
+            }
+        }
+        Ok(())
     }
 
     fn answer_probes(&mut self, turn: &mut LeaderTurn<'_>) {
@@ -228,6 +249,11 @@ fn abandoned_in(state: &QueueState, skipped: Range<u64>) -> Option<Box<Exchanges
     let abandoned: RangeSet<u64> =
         overlapping.map(|it| it.start.max(sent.start)..it.end.min(sent.end)).collect();
     (!abandoned.is_empty()).then(|| Box::new(Exchanges { abandoned, ..Exchanges::default() }))
+}
+
+fn is_large(fetch: &Fetch, queue: &Queue) -> bool {
+    let Range { start, end } = wanted(fetch, &queue.state);
+    queue.state.connection == fetch.connection && end.offset - start.offset > u64::from(PAGE_BYTES_MIN.get())
 }
 
 fn needs_disk(fetch: &Fetch, queue: &Queue) -> bool {
