@@ -119,7 +119,8 @@ class Cluster:
         self.nodes: list[Node] = []
         self.config = self.folder / "rookery.toml"
         node = f'[node]\nmemory_bytes_max = "{memory}"\ngrace_period_s = {GRACE_PERIOD_S}\n'
-        self.config.write_text(f'{node}[quotas]\ncommand_bytes_max = "512MiB"\n')
+        # Enough for five million devices.
+        self.config.write_text(f'{node}[quotas]\ncommand_bytes_max = "3GiB"\npermanent_bytes_max = "4GiB"\n')
         # The peak memory of the last command.
         self.cli_bytes = 0
         # Maps a node's peer port to the port that other nodes connect to.
