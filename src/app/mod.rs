@@ -328,7 +328,7 @@ fn store_options(
     options.move_bytes_per_second = config.queues.move_bytes_per_second;
     let now = rookery_engine::clock::monotonic();
     options.memory_limit_bytes =
-        rookery_engine::observe::memory::measure(config.node.memory_bytes_max, now).limit_bytes;
+        rookery_engine::observe::memory::measure(config.node.memory_bytes_max, now).memory.limit_bytes;
     options.verify_interval = config.queues.verify_interval;
     options.node.commit_interval = config.queues.commit_interval;
     options.node.scrub_interval = config.queues.scrub_interval;

@@ -15,6 +15,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::domain::memory::ReceiveLimit;
+
 /// The credit is a quarter of the room that a measurement has found. Work that cannot wait may use the other three.
 const OVERDRAFT_FACTOR: i64 = 3;
 
@@ -43,6 +45,9 @@ pub struct MemoryBudget {
     held_max: AtomicU64,
     /// Notified when a hold has ended, or the limit of holds may have risen.
     room_to_hold: Notify,
+    /// The latest proposal, and the number of proposals so far.
+    receive_limit: Mutex<ReceiveLimit>,
+    receive_proposals: AtomicU64,
 }
 
 impl Default for MemoryBudget {
@@ -56,6 +61,8 @@ impl Default for MemoryBudget {
             promised: AtomicU64::new(0),
             held_max: AtomicU64::new(u64::MAX),
             room_to_hold: Notify::new(),
+            receive_limit: Mutex::default(),
+            receive_proposals: AtomicU64::new(0),
         }
     }
 }
@@ -73,6 +80,18 @@ impl MemoryBudget {
         self.overdraft_max.store(credit.saturating_mul(OVERDRAFT_FACTOR), Ordering::Relaxed);
         self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
         self.room_to_hold.notify_waiters();
+    }
+
+    /// Tells the shards that a measurement has found large socket buffers.
+    pub fn propose_receive_limit(&self, limit: ReceiveLimit) {
+        *self.receive_limit.lock() = limit;
+        self.receive_proposals.fetch_add(1, Ordering::Release);
+    }
+
+    /// The latest proposal, unless the caller has `seen` it.
+    pub fn next_receive_limit(&self, seen: &mut u64) -> Option<ReceiveLimit> {
+        let proposals = self.receive_proposals.load(Ordering::Acquire);
+        (std::mem::replace(seen, proposals) != proposals).then(|| *self.receive_limit.lock())
     }
 
     /// The total of all [`MemoryHold`]s.

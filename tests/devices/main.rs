@@ -371,7 +371,12 @@ cases!(sharing {
 cases!(budget {
     full_catalog_passes_messages_and_deletions,
     waiting_publisher_pings_leaves_and_returns,
+    waiting_uploads_outlast_their_keep_alive_leave_and_return,
+    small_messages_behind_lagging_subscribers_ping_leave_and_return,
+    a_low_total_leaves_slow_subscribers_the_kernels_buffers,
     states_and_queues_wait_but_are_complete,
+    other_clients_are_read_during_a_long_burst,
+    long_burst_for_persistent_sessions_that_acknowledge_late,
     random_pressure,
     long_random_pressure,
 });

@@ -70,7 +70,7 @@ impl SharingMonitor {
             store,
             environment,
             configured_memory_bytes,
-            memory: Mutex::new(memory::measure(configured_memory_bytes, clock::monotonic())),
+            memory: Mutex::new(memory::measure(configured_memory_bytes, clock::monotonic()).memory),
             breakdown: Mutex::default(),
             socket_bytes: Mutex::default(),
             peer_memory: Mutex::default(),
@@ -118,11 +118,15 @@ impl SharingMonitor {
 
     /// Measures the node's memory, and informs the memory guard. This call blocks.
     pub(super) fn measure_memory(&self, needs_purge: impl FnOnce(MemoryUse) -> bool) -> MemoryUse {
-        let mut memory = memory::measure(self.configured_memory_bytes, clock::monotonic());
+        let measurement = memory::measure(self.configured_memory_bytes, clock::monotonic());
+        if let Some(limit) = measurement.receive_limit() {
+            self.environment.budget().propose_receive_limit(limit);
+        }
+        let mut memory = measurement.memory;
         if needs_purge(memory) {
             // The allocator holds freed pages for about a second, so a burst can look like a shortage.
             mimalloc::collect(true);
-            memory = memory::measure(self.configured_memory_bytes, clock::monotonic());
+            memory = memory::measure(self.configured_memory_bytes, clock::monotonic()).memory;
         }
         *self.memory.lock() = memory;
         self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
@@ -161,7 +165,7 @@ impl SharingMonitor {
         *self.peer_memory.lock() = reports.iter().map(|(_, node)| memory_of(node)).collect();
         self.count_queues(&catalog);
         let mut breakdown = memory_parts::estimate(&catalog, &self.environment, &self.store);
-        let socket_bytes = memory::socket_bytes(self.configured_memory_bytes, clock::monotonic());
+        let socket_bytes = memory::measure(self.configured_memory_bytes, clock::monotonic()).socket_bytes;
         breakdown.add(MemoryPart::Connections, socket_bytes);
         *self.socket_bytes.lock() = socket_bytes;
         *self.breakdown.lock() = breakdown;

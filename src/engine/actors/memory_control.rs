@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::actors::close::CloseReason;
-use crate::actors::shard::holders::{MemoryVerdict, ShardCensus};
+use crate::actors::shard::holders::{MemoryVerdict, ShardCensus, SpillAllowance};
 use crate::actors::shard::{Control, Shards};
 use crate::budget::MemoryAllowance;
 use crate::domain::memory::{COPIES_PER_READ, MemoryUse, PendingWork};
@@ -58,7 +58,7 @@ impl NodeCensus {
         let budget = &shards[0].budget;
         let is_complete = self.0.iter().all(Option::is_some);
         let credit_bytes = memory.credit_bytes(PendingWork {
-            promised_bytes: budget.promised_bytes() + self.total(|it| it.undelivered_bytes),
+            promised_bytes: budget.promised_bytes() + self.total(|it| it.promised_bytes),
             held_bytes: budget.held_bytes() + storage.queue_command_bytes * (COPIES_PER_READ - 1),
             draining_bytes: is_complete.then(|| self.total(|it| it.draining_bytes) + storage.snapshot_bytes),
         });
@@ -75,6 +75,10 @@ impl NodeCensus {
         let verdict = MemoryVerdict {
             is_credit_withheld: credit_bytes == 0,
             are_outboxes_full: outbox_bytes > outboxes_bytes_max,
+            spill_allowance: SpillAllowance {
+                above_bytes: outboxes_bytes_max / 2,
+                sockets_max: memory.spilling_sockets_max() / shards.len(),
+            },
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
             shed: Vec::new(),

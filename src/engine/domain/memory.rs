@@ -42,6 +42,8 @@ const LARGE_HISTORY_PERCENT: u64 = 10;
 const RELIEVED_PERCENT: u64 = 65;
 /// This much work may always be under way, because the catalog alone can keep a node short of memory.
 const WORK_PERCENT_MIN: u64 = 3;
+/// The kernel's receive buffers together shrink to this.
+const RECEIVE_BUFFERS_PERCENT: u64 = 10;
 /// More frequent checkpoints would make the disk the bottleneck.
 const UNSAVED_QUEUE_BYTES_MIN: u64 = 2 << 20;
 
@@ -60,6 +62,15 @@ pub struct PendingWork {
     pub held_bytes: u64,
     /// Memory that the work is about to free; `None` if that is unknown.
     pub draining_bytes: Option<u64>,
+}
+
+/// What a node does if its socket buffers are large because clients send faster than it reads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReceiveLimit {
+    /// With no more unread data than this, the buffers are large for another reason.
+    pub unread_bytes_max: u64,
+    /// The size that each receive buffer shrinks to.
+    pub buffer_bytes_max: u32,
 }
 
 /// One measurement of a node's memory.
@@ -155,6 +166,22 @@ impl MemoryUse {
     /// The total that paused publishers may be read ahead; `None` while memory sets no limit.
     pub fn scarce_read_ahead_bytes(self) -> Option<u64> {
         self.is_scarce().then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
+    }
+
+    /// `None` unless the buffers of the node's `sockets` take more than half as much as is left for buffers.
+    pub fn receive_limit(self, buffer_bytes: u64, sockets: u64) -> Option<ReceiveLimit> {
+        let work_bytes = self.percent_of_limit(WORK_PERCENT_MIN);
+        let share = self.percent_of_limit(RECEIVE_BUFFERS_PERCENT) / sockets.max(1);
+        (buffer_bytes > work_bytes.max(self.room_for_buffers() / 2)).then(|| ReceiveLimit {
+            unread_bytes_max: work_bytes / 2,
+            buffer_bytes_max: u32::try_from(share.max(CONNECTION_BYTES)).unwrap_or(u32::MAX),
+        })
+    }
+
+    /// How many sockets may each take [`SOCKET_BUFFER_BYTES`] of unsent data, which the node cannot shed.
+    pub fn spilling_sockets_max(self) -> usize {
+        let room = self.percent_of_limit(SCARCE_PERCENT).saturating_sub(self.used_bytes);
+        usize::try_from(room / 2).unwrap_or(usize::MAX) / SOCKET_BUFFER_BYTES
     }
 
     /// How much memory password hashes, API calls and other short work may hold together.

@@ -24,6 +24,18 @@ impl Transport for ClientStream<Stream> {
         self.stream_mut().prepare_close(unsent);
     }
 
+    fn set_unsent_limited(&mut self, is_limited: bool) -> bool {
+        self.stream_mut().set_unsent_limited(is_limited)
+    }
+
+    fn unread_bytes(&mut self) -> u64 {
+        self.stream_mut().unread_bytes()
+    }
+
+    fn limit_receive_buffer(&mut self, bytes_max: Option<u32>) {
+        self.stream_mut().limit_receive_buffer(bytes_max);
+    }
+
     fn is_tls(&self) -> bool {
         self.stream().is_tls()
     }

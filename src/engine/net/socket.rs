@@ -12,6 +12,9 @@ use crate::domain::memory::UNSENT_BYTES_MAX;
 /// `net.core.somaxconn`. Beyond it the kernel drops SYNs and clients retry by themselves.
 const LISTEN_BACKLOG: i32 = 4096;
 
+/// With a window below one segment, a client sends only when its probe timer fires. Loopback has segments of 64 KiB.
+const RECEIVE_SEGMENTS_MIN: u32 = 4;
+
 /// The default of [`SocketSettings::user_timeout`].
 const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -116,9 +119,30 @@ fn limit_unsent(socket: &Socket, bytes_max: u32) {
     let _unsupported = (socket, bytes_max);
 }
 
-/// Lets the kernel buffer as much as it does by default, because it is about to take over a closed connection.
-pub fn lift_unsent_limit(stream: &tokio::net::TcpStream) {
-    limit_unsent(&SockRef::from(stream), 0);
+/// Without the limit, the kernel buffers as much unsent data as it does by default.
+pub fn set_unsent_limited(stream: &tokio::net::TcpStream, is_limited: bool) {
+    limit_unsent(&SockRef::from(stream), if is_limited { UNSENT_BYTES_MAX } else { 0 });
+}
+
+/// The bytes that wait in the receive buffer.
+pub fn unread_bytes(stream: &tokio::net::TcpStream) -> io::Result<u64> {
+    Ok(rustix::io::ioctl_fionread(stream)?)
+}
+
+/// Keeps the receive buffer from growing, and shrinks it to about `bytes_max`. Returns its earlier size. The kernel
+/// drops what no longer fits, and the client sends that again.
+pub fn shrink_receive_buffer(stream: &tokio::net::TcpStream, bytes_max: u32) -> io::Result<u32> {
+    let socket = SockRef::from(stream);
+    let earlier_bytes = u32::try_from(socket.recv_buffer_size()?).unwrap_or(u32::MAX);
+    let bytes_min = socket.tcp_mss()?.saturating_mul(RECEIVE_SEGMENTS_MIN);
+    set_receive_buffer(stream, bytes_max.max(bytes_min).min(earlier_bytes))?;
+    Ok(earlier_bytes)
+}
+
+/// Sets the memory that the receive buffer may take. `net.core.rmem_max` can lower it.
+pub fn set_receive_buffer(stream: &tokio::net::TcpStream, bytes: u32) -> io::Result<()> {
+    // Linux doubles the value for its own bookkeeping.
+    SockRef::from(stream).set_recv_buffer_size(bytes as usize / 2)
 }
 
 /// Makes the kernel discard the unsent data when the socket is closed.
@@ -191,6 +215,27 @@ mod tests {
             assert_eq!(socket.tcp_keepalive_interval().unwrap().as_secs(), probe_interval_s);
             restore_user_timeout(&stream).unwrap();
             assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_receive_buffer_shrinks_to_a_few_segments_and_is_restored() {
+        let listener = listen("127.0.0.1:0".parse().unwrap(), false, &SocketSettings::default()).unwrap();
+        for (segment_bytes, expected) in [(1000, 16_384..=16_384), (9000, 35_000..=36_000)] {
+            let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            client.set_tcp_mss(segment_bytes).unwrap();
+            client.connect(&listener.local_addr().unwrap().into()).unwrap();
+            let (stream, _) = listener.accept().await.unwrap();
+            let size = || SockRef::from(&stream).recv_buffer_size().unwrap();
+            let usual_bytes = size();
+            let earlier_bytes = shrink_receive_buffer(&stream, 16_384).unwrap();
+            assert!(expected.contains(&size()), "{}", size());
+            client.send(b"abc").unwrap();
+            stream.readable().await.unwrap();
+            assert_eq!(unread_bytes(&stream).unwrap(), 3);
+            set_receive_buffer(&stream, earlier_bytes).unwrap();
+            assert_eq!(size(), usual_bytes);
         }
     }
 

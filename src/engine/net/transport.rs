@@ -5,6 +5,7 @@
 //! a [`Stream`] on the serving thread. The TLS state does not depend on a runtime, and moves along unchanged.
 
 use std::io;
+use std::num::NonZeroU32;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -163,6 +164,7 @@ impl ParkedStream {
             inner,
             record_bytes_max: records::RECORD_BYTES_MAX,
             has_long_timeout: false,
+            usual_receive_bytes: None,
             _permit: permit,
         })
     }
@@ -181,6 +183,8 @@ pub struct Stream {
     record_bytes_max: usize,
     /// Whether the TCP user timeout was raised for the client's keep-alive.
     has_long_timeout: bool,
+    /// The earlier size of the receive buffer, while that buffer is limited.
+    usual_receive_bytes: Option<NonZeroU32>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -200,9 +204,31 @@ impl Stream {
     pub fn prepare_close(&mut self, unsent: UnsentData) {
         let Ok(stream) = self.inner.socket().attached() else { return };
         match unsent {
-            UnsentData::Deliver => socket::lift_unsent_limit(&stream),
+            UnsentData::Deliver => socket::set_unsent_limited(&stream, false),
             // Fails only on a broken socket, which holds no data.
             UnsentData::Discard => socket::reset_on_close(&stream).unwrap_or_default(),
+        }
+    }
+
+    /// Decides whether the kernel takes only a little unsent data. Returns false if the socket is lost.
+    pub fn set_unsent_limited(&mut self, is_limited: bool) -> bool {
+        self.inner.socket().attached().map(|stream| socket::set_unsent_limited(&stream, is_limited)).is_ok()
+    }
+
+    /// The bytes that wait in the kernel's receive buffer.
+    pub fn unread_bytes(&mut self) -> u64 {
+        self.inner.socket().attached().and_then(|stream| socket::unread_bytes(&stream)).unwrap_or(0)
+    }
+
+    /// Shrinks the kernel's receive buffer, or restores its earlier size.
+    pub fn limit_receive_buffer(&mut self, bytes_max: Option<u32>) {
+        let Ok(stream) = self.inner.socket().attached() else { return };
+        // Setting options fails only on a broken socket, which receives no more data.
+        if let Some(bytes_max) = bytes_max {
+            let earlier_bytes = socket::shrink_receive_buffer(&stream, bytes_max).unwrap_or(0);
+            self.usual_receive_bytes = self.usual_receive_bytes.or(NonZeroU32::new(earlier_bytes));
+        } else if let Some(bytes) = self.usual_receive_bytes.take() {
+            socket::set_receive_buffer(&stream, bytes.get()).unwrap_or_default();
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::domain::memory::MemoryUse;
+use crate::domain::memory::{MemoryUse, ReceiveLimit};
 
 /// The kernel's memory for an open TCP socket, without its buffers.
 const SOCKET_BYTES: u64 = 4096;
@@ -98,20 +98,20 @@ enum MemoryLimit {
     },
 }
 
-struct Measurement {
-    memory: MemoryUse,
-    /// The part of the used bytes that the kernel holds for sockets.
-    socket_bytes: u64,
+/// The process's memory at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct Measurement {
+    pub memory: MemoryUse,
+    /// The part of the used bytes that the kernel holds for sockets and their buffers.
+    pub socket_bytes: u64,
+    sockets: u64,
 }
 
-/// Measures now. A `configured` limit replaces the detected one.
-pub fn measure(configured: Option<u64>, now: Instant) -> MemoryUse {
-    measure_now(configured, now).memory
-}
-
-/// The part of the [measured](measure) memory that the kernel holds for sockets and their buffers.
-pub fn socket_bytes(configured: Option<u64>, now: Instant) -> u64 {
-    measure_now(configured, now).socket_bytes
+impl Measurement {
+    /// See [`MemoryUse::receive_limit`].
+    pub fn receive_limit(self) -> Option<ReceiveLimit> {
+        self.memory.receive_limit(self.socket_bytes.saturating_sub(self.sockets * SOCKET_BYTES), self.sockets)
+    }
 }
 
 /// How much more this process can allocate without swapping or reaching its limit. Unlimited without `/proc`.
@@ -125,7 +125,8 @@ fn available_below(root: &Path) -> u64 {
     limit_bytes.saturating_sub(used_bytes).min(of_machine.map_or(u64::MAX, |kib| kib * 1024))
 }
 
-fn measure_now(configured: Option<u64>, now: Instant) -> Measurement {
+/// Measures now. A `configured` limit replaces the detected one.
+pub fn measure(configured: Option<u64>, now: Instant) -> Measurement {
     static DETECTED: Mutex<Option<(Instant, Arc<MemoryLimit>)>> = Mutex::new(None);
     let (root, sockets) = (Path::new("/"), OPEN_SOCKETS.load(Ordering::Relaxed));
     if let Some(bytes) = configured {
@@ -168,6 +169,7 @@ impl MemoryLimit {
         let measurement = |used_bytes, limit_bytes, socket_bytes| Measurement {
             memory: MemoryUse { used_bytes, limit_bytes },
             socket_bytes,
+            sockets,
         };
         let of_process = |limit_bytes, socket_bytes| {
             let own_kib = number(&read(&root.join("proc/self/status")), "RssAnon:").unwrap_or(0);

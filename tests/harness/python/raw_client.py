@@ -38,14 +38,16 @@ class Packet:
 
 
 class RawClient(raw_mqtt.Connection):
-    """Connects once, with a keep-alive of 0. `options` are those of `raw_mqtt.connect`.
+    """Connects once, with a keep-alive of 0. `tls` is an `SSLContext`, and `options` are those of `raw_mqtt.connect`.
 
     With `auto_ack`, the messages that arrive before an awaited response are acknowledged and added to `received`.
     Otherwise they stay unread, and the client sends only what the test tells it to.
     """
 
-    def __init__(self, port, login, client_id="", *, password=PASSWORD, version=4, auto_ack=False, **options):
+    def __init__(self, port, login, client_id="", *, password=PASSWORD, version=4, auto_ack=False, tls=None, **options):
         super().__init__(HOST, port, PATIENCE_S)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket)
         self.client_id, self.version, self.auto_ack = client_id, version, auto_ack
         self.unread, self.received, self.last_answers = collections.deque(), [], []
         self.send(raw_mqtt.connect(client_id, login, password, version=version, **options))
@@ -57,7 +59,7 @@ class RawClient(raw_mqtt.Connection):
 
         def attempt():
             try:
-                client = cls(node.ports["mqtt"], login, client_id, is_clean=not is_kept, **options)
+                client = cls(node.ports["mqtts" if options.get("tls") else "mqtt"], login, client_id, is_clean=not is_kept, **options)
             except (raw_mqtt.ClosedError, ConnectionResetError):
                 return None
             node.stage.enter_context(client.socket)

@@ -45,6 +45,10 @@ impl ConnectionActor {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
         self.link.ahead.take();
+        if self.link.is_ended.get() {
+            // The successor of this connection can start on another thread as soon as the slot is freed.
+            flusher::hand_over_early(&mut shard);
+        }
         shard.release_responses(self.slot.into());
         shard.return_commands(self.slot.into());
         self.trace_rejection(None, reason);

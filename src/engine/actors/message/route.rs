@@ -79,6 +79,9 @@ pub struct QueuedRoute {
     pub direct: Route,
 }
 
+/// A queue's ID in a command and in its log entry, and its reference to the message.
+const QUEUE_ENTRY_BYTES: usize = 24;
+
 /// The queues that a route lists. Offline sessions can be most of a route's cost, and only a QoS 1 or 2 message
 /// on its publisher's node needs their queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,10 +105,11 @@ impl QueuedRoute {
         !of_outputs(&self.copies).is_empty()
     }
 
-    /// The credit for a payload's copies in further partitions. The first copy was charged when the message was read.
+    /// The credit for a payload's copies in further partitions, and for its entries in further queues. The first copy
+    /// was charged when the message was read.
     #[inline]
     pub fn copy_bytes(&self, payload_bytes: usize) -> usize {
-        self.copies.len().saturating_sub(1) * payload_bytes
+        self.copies.len().saturating_sub(1) * payload_bytes + (self.queue_count - 1) * QUEUE_ENTRY_BYTES
     }
 
     /// The load and number of the busiest destination partition, for a publisher whose home partition is `home`.

@@ -43,6 +43,19 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// Called before a connection closes while its socket is not writable.
     fn prepare_close(&mut self, _unsent: UnsentData) {}
 
+    /// Decides whether the kernel takes only a little unsent data, as it does at first. Returns false without a socket.
+    fn set_unsent_limited(&mut self, _is_limited: bool) -> bool {
+        false
+    }
+
+    /// The bytes that wait in the kernel's receive buffer.
+    fn unread_bytes(&mut self) -> u64 {
+        0
+    }
+
+    /// Shrinks the kernel's receive buffer, or restores its earlier size.
+    fn limit_receive_buffer(&mut self, _bytes_max: Option<u32>) {}
+
     /// Whether the bytes travel in TLS records. An empty slice in a vectored write then ends a record.
     fn is_tls(&self) -> bool {
         false

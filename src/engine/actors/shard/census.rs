@@ -4,6 +4,7 @@ use super::buffer::BufferPool;
 use super::holders::{Holder, MemoryVerdict, ShardCensus};
 use super::link::{LargePacket, Link};
 use super::outbox::Outbox;
+use super::reading::check_reserved_bytes;
 use super::state::ShardState;
 use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
@@ -32,7 +33,8 @@ struct CensusTime {
 /// reading.
 fn check_packet_overdue(link: &Link, tick: u32) -> bool {
     let mut packet = link.large_packet.get();
-    let (LargePacket::Arriving { since_tick } | LargePacket::Admitted { since_tick }) = &mut packet else {
+    let (LargePacket::Arriving { since_tick } | LargePacket::Admitted { since_tick, .. }) = &mut packet
+    else {
         return false;
     };
     if link.is_held_up() {
@@ -52,8 +54,9 @@ impl Holder {
     /// For how many ticks the client has neither read nor acknowledged.
     fn check_stalled_ticks(&mut self, outbox: &Outbox, link: &Link, tick: u32) -> u32 {
         let awaited = outbox.acknowledgements.as_ref().and_then(|state| state.window.first_in_flight());
-        let progress =
-            awaited.filter(|_| !link.write_blocked.get()).map_or(outbox.meters.sent.bytes, u64::from);
+        let queued = outbox.feed.as_ref().and_then(|fed| fed.feed.first_in_flight()).unwrap_or(0);
+        let sent = outbox.meters.sent.bytes.wrapping_add(queued);
+        let progress = awaited.filter(|_| !link.write_blocked.get()).map_or(sent, u64::from);
         self.output.check_unchanged_ticks(progress, is_output_held_up(link), tick)
     }
 
@@ -92,6 +95,7 @@ impl ShardCensus {
             state.window.shrink_if_large();
             state.unfinished_bytes
         });
+        outbox.feed.iter_mut().for_each(|fed| fed.feed.shrink());
         let (sending, held) = (outbox.sending_weight(), outbox.held.as_ref().map_or(0, |held| held.weight()));
         let sending_and_socket = sending + if link.write_blocked.get() { BLOCKED_SOCKET_BYTES } else { 0 };
         let output_bytes = (sending_and_socket + held) as u64;
@@ -112,7 +116,10 @@ impl ShardCensus {
         if is_draining && !waits_to_read && !link.is_waiting_for(ConnectionWork::Write) {
             self.draining_bytes += sending_and_socket as u64;
         }
-        let is_receiving = link.is_paused() || tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
+        let silent_ticks = tick.wrapping_sub(outbox.deadlines.last_read_tick);
+        let is_silent = silent_ticks >= BACKLOG_TICKS_MAX || is_packet_overdue;
+        self.promised_bytes += check_reserved_bytes(link, is_silent) as u64;
+        let is_receiving = link.is_paused() || silent_ticks <= 1;
         if !holder.check_input_stuck(outbox, link, time) {
             let is_advancing = is_receiving && !is_packet_overdue && !waits_to_read;
             self.draining_bytes +=
@@ -153,7 +160,8 @@ impl ShardState {
         self.holders = holders;
         let own_batches = self.outgoing.iter().chain(self.arrears.iter().flat_map(|it| &it.batches));
         let undelivered: usize = own_batches.map(|batch| batch.fan_out_bytes()).sum();
-        census.undelivered_bytes = (undelivered + self.handle().fan_out_bytes()) as u64;
+        census.promised_bytes += (undelivered + self.handle().fan_out_bytes()) as u64;
+        census.outbox_bytes -= self.spill_backlogs(census.outbox_bytes).min(census.outbox_bytes);
         self.handle().buffered_bytes.set(census.outbox_bytes);
         census
     }
@@ -163,6 +171,8 @@ impl ShardState {
         self.renew_credit(verdict.is_credit_withheld);
         self.set_outboxes_full(verdict.are_outboxes_full);
         self.credit.lagging_tenants = verdict.lagging_tenants;
+        self.spilling.allowance = verdict.spill_allowance;
+        self.fit_receive_buffers();
         if verdict.is_scarce {
             self.pool = BufferPool::default();
         }

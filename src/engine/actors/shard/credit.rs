@@ -35,6 +35,7 @@ impl ShardState {
     /// Pays the shard's debt, and borrows more if it may. Returns whether the shard then has credit.
     #[cold]
     fn borrow_credit(&mut self) -> bool {
+        self.fit_receive_buffers();
         let (budget, credit) = (&self.shards[usize::from(self.number)].budget, &mut self.credit);
         let debt = credit.borrowed.unsigned_abs();
         let may_borrow = credit.waiters.is_empty() && credit.turn_bytes + debt < credit.turn_bytes_max;

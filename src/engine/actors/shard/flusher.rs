@@ -4,12 +4,13 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rookery_background::task;
+use tokio::task::JoinHandle;
 
 use super::buffer::OutputBuffer;
 use super::inbox::{Control, InboxContents};
@@ -29,7 +30,7 @@ const DEPARTED_TICKS_MAX: u32 = 20;
 pub fn start(state: &Rc<RefCell<ShardState>>, on_tick: fn()) {
     // Tokio's cooperative budget allows 128 writes per poll. Further connections would look blocked, and be woken and
     // retried on each turn, which is quadratic in the number of waiting connections.
-    let flusher = tokio::task::unconstrained(Flusher { state: Rc::clone(state) });
+    let flusher = tokio::task::unconstrained(Flusher { state: Rc::clone(state), polling: None });
     actix_rt::spawn(task::essential("flusher", flusher));
     actix_rt::spawn(task::essential("timers", run_clock(Rc::clone(state), on_tick)));
 }
@@ -54,6 +55,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.resume_publishers();
     shard.resume_slowed();
     shard.serve_next();
+    shard.tick_receive_buffers();
     shard.tick_queueing();
     shard.persistent_shared_subscriptions().tick();
     shard.nodes.refresh();
@@ -63,21 +65,32 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
 
 struct Flusher {
     state: Rc<RefCell<ShardState>>,
+    /// Ends when the thread has polled its sockets. Tokio does that only after 61 tasks, which can be 30 long turns. A
+    /// task that yields is woken afterwards, but the flusher itself would be woken earlier by new output.
+    polling: Option<JoinHandle<()>>,
 }
 
 impl Future for Flusher {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<()> {
-        let mut shard = self.state.borrow_mut();
+        let Self { state, polling } = self.get_mut();
+        if let Some(yielding) = polling {
+            let _thread_is_stopping = ready!(Pin::new(yielding).poll(task));
+            *polling = None;
+        }
+        let mut shard = state.borrow_mut();
         shard.set_waker(task.waker());
         shard.handle().register(task.waker());
         shard.woken = true;
         // The flusher serves all connections of the thread, so a panic in one turn must not end it.
         match catch_unwind(AssertUnwindSafe(|| turn(&mut shard))) {
             Ok(false) => {}
-            // Tokio wakes a task that yields only after it has polled the sockets, so acknowledgements are read first.
-            Ok(true) => drop(pin!(tokio::task::yield_now()).poll(task)),
+            // Acknowledgements and other clients are read before the next turn.
+            Ok(true) => {
+                *polling = Some(actix_rt::spawn(tokio::task::yield_now()));
+                task.waker().wake_by_ref();
+            }
             Err(_panic) => {
                 shard.handle().counters.connection_panics.add(1);
                 shard.collect_dirty();
@@ -171,12 +184,17 @@ pub(super) fn turn(shard: &mut ShardState) -> bool {
 /// Writes in the middle of a turn that has spent its credit, but cannot stop.
 #[cold]
 fn write_early(shard: &mut ShardState) {
+    hand_over_early(shard);
+    write_dirty(shard);
+    shard.credit.turn_bytes = 0;
+}
+
+/// Sends the batches for other shards before the end of the turn.
+pub fn hand_over_early(shard: &mut ShardState) {
     // Only the flusher may clear `congested`, because it also wakes the connections.
     if !shard.congested() {
         shard.hand_over();
     }
-    write_dirty(shard);
-    shard.credit.turn_bytes = 0;
     shard.wake_flusher();
 }
 

@@ -1,11 +1,12 @@
 //! The connections of a shard that hold memory, and what a [census](super::census) reports about them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::TenantKey;
+use crate::domain::memory::ReceiveLimit;
 use crate::domain::shedding::ConnectionMemory;
 
 /// A connection that may have pending data. Idle connections are not listed, so that they cost no CPU.
@@ -51,10 +52,36 @@ pub struct ShardCensus {
     pub outbox_bytes: u64,
     /// The bytes that are about to be freed without further credit, in the process and in the kernel.
     pub draining_bytes: u64,
-    /// What the messages in the inbox will cost when they reach their subscribers.
-    pub undelivered_bytes: u64,
+    /// What the messages in the inbox will cost when they reach their subscribers, and the rest of admitted packets.
+    pub promised_bytes: u64,
     /// The connections that could be shed.
     pub holdings: Vec<(LocalSlot, TenantKey, ConnectionMemory)>,
+}
+
+/// The state of a shard's [receive buffers](super::receive_buffers).
+#[derive(Debug, Default)]
+pub(super) struct ReceiveBuffers {
+    /// Set while the buffers are smaller than usual.
+    pub limit: Option<ReceiveLimit>,
+    /// The first slot that has not been resized since `limit` changed.
+    pub next_slot: Option<usize>,
+    pub calm_ticks: u32,
+    pub seen_proposals: u64,
+}
+
+/// When and how much a shard may [spill](super::spilling).
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SpillAllowance {
+    /// Backlogs are spilled only while the node's outboxes hold more than this.
+    pub above_bytes: u64,
+    pub sockets_max: usize,
+}
+
+/// The connections of a shard that [spill](super::spilling) their backlogs.
+#[derive(Debug, Default)]
+pub(super) struct SpillingSockets {
+    pub allowance: SpillAllowance,
+    pub sockets: BTreeSet<LocalSlot>,
 }
 
 /// What a shard must do after a measurement.
@@ -64,6 +91,7 @@ pub struct MemoryVerdict {
     pub is_credit_withheld: bool,
     /// Whether all outboxes together exceed `limits.outboxes_bytes_max`.
     pub are_outboxes_full: bool,
+    pub spill_allowance: SpillAllowance,
     /// Whether to free the pooled buffers.
     pub is_scarce: bool,
     /// See [`crate::domain::shedding::lagging_tenants`].

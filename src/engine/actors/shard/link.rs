@@ -59,8 +59,9 @@ pub enum LargePacket {
     Arriving { since_tick: u32 },
     /// There is no credit, and the connection is not read.
     Waiting,
-    /// The rest of the packet has been charged, and may be read.
-    Admitted { since_tick: u32 },
+    /// The rest of the packet has been charged, and may be read. If the client `was_sending` at that time, later
+    /// measurements reserve the rest too.
+    Admitted { since_tick: u32, was_sending: bool },
 }
 
 /// Learns that the server still holds back a client's PUBLISH. A client that waits for its PUBACK is not silent.

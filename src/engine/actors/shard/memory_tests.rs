@@ -11,7 +11,7 @@ use super::delivery::Room;
 use super::flusher::{drain_inbox, may_spend_at_close, turn};
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
 use super::inbox::ShardBatch;
-use super::link::{BacklogState, Link};
+use super::link::{BacklogState, LargePacket, Link};
 use super::pause::PauseReason;
 use super::waiters::{ConnectionWork, CreditQueue, CreditWaiter};
 use super::{Control, OutboxLimits, ShardState, shards};
@@ -40,14 +40,14 @@ const HEADER: [u8; 4] = [0x32, 0x80, 0x80, 0x08];
 const PACKET_BYTES: usize = HEADER.len() + 128 * 1024;
 
 /// A node of 100 MB, whose sockets take 64 bytes. From 75 MB on, its credit is at most 750 kB.
-struct SmallNode {
-    shard: ShardState,
-    outboxes_bytes_max: u64,
+pub(super) struct SmallNode {
+    pub shard: ShardState,
+    pub outboxes_bytes_max: u64,
     storage: StorageWork,
     peers: Vec<tokio::io::DuplexStream>,
 }
 
-type TestClient = (LocalSlot, Rc<Link>);
+pub(super) type TestClient = (LocalSlot, Rc<Link>);
 
 fn frame(bytes: usize) -> AcknowledgedFrame {
     let payload = vec![7; bytes];
@@ -60,13 +60,13 @@ fn count_closed(clients: &[TestClient], reason: &CloseReason) -> usize {
 }
 
 impl SmallNode {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(1 << 20));
         Self { shard, outboxes_bytes_max: 1 << 30, storage: StorageWork::default(), peers: Vec::new() }
     }
 
     /// Takes a census, renews the budget, and lets the shard use it.
-    async fn measure(&mut self, used_percent: u64) {
+    pub async fn measure(&mut self, used_percent: u64) {
         let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
         let shards = self.shard.shards().clone();
         let (census, _) = tokio::join!(biased; NodeCensus::take(&shards), async { self.turn() });
@@ -75,15 +75,15 @@ impl SmallNode {
     }
 
     /// As in the flusher, Tokio's cooperative budget does not apply.
-    fn turn(&mut self) -> bool {
+    pub fn turn(&mut self) -> bool {
         tokio::task::unconstrained(async { turn(&mut self.shard) }).now_or_never().unwrap()
     }
 
-    fn pass_ticks(&mut self, ticks: u32) {
+    pub fn pass_ticks(&mut self, ticks: u32) {
         (0..ticks).for_each(|_| drop(self.shard.wheel.advance()));
     }
 
-    fn exhaust_credit(&mut self) {
+    pub fn exhaust_credit(&mut self) {
         self.shard.charge(100_000_000);
     }
 
@@ -101,22 +101,26 @@ impl SmallNode {
     /// Clients whose first `bytes` of a large packet have been read.
     fn senders(&mut self, count: usize, bytes: usize) -> Vec<TestClient> {
         let clients = self.clients(count);
-        for (target, link) in &clients {
+        self.begin_packets(&clients, bytes);
+        clients
+    }
+
+    pub fn begin_packets(&mut self, clients: &[TestClient], bytes: usize) {
+        for (target, link) in clients {
             *link.tail.borrow_mut() = [&HEADER[..], &vec![0; bytes - HEADER.len()]].concat();
             self.shard.note_unhandled(*target, link);
         }
-        clients
     }
 
     fn readable(&mut self, (target, link): &TestClient) -> Option<usize> {
         self.shard.readable_bytes(*target, link)
     }
 
-    fn count_reading(&mut self, clients: &[TestClient]) -> usize {
+    pub fn count_reading(&mut self, clients: &[TestClient]) -> usize {
         clients.iter().filter(|client| self.readable(client).is_some()).count()
     }
 
-    fn broadcast(&mut self, clients: &[TestClient], bytes: usize) {
+    pub fn broadcast(&mut self, clients: &[TestClient], bytes: usize) {
         let frame = frame(bytes);
         clients.iter().for_each(|(target, _)| self.shard.deliver_acknowledged(*target, &frame));
     }
@@ -185,14 +189,16 @@ async fn large_packets_are_read_in_order_within_the_credit_while_small_ones_pass
     assert_eq!(node.count_reading(&senders), 0);
     assert!(senders[0].1.is_held_up(), "the keep-alive is suspended");
     assert_eq!(node.readable(&small[0]), Some(LARGE_PACKET_BYTES));
-    // No admitted sender ever continues, and each measurement admits the next ones.
-    for admitted in [7, 13, 19] {
+    // No admitted sender ever continues, and each measurement admits the next ones instead.
+    let admitted =
+        || (0..40).filter(|it| matches!(senders[*it].1.large_packet.get(), LargePacket::Admitted { .. }));
+    for expected in [0..7, 7..13, 13..19] {
         node.measure(91).await;
-        assert_eq!(node.count_reading(&senders), admitted);
+        assert_eq!(admitted().collect::<Vec<_>>(), expected.collect::<Vec<_>>());
     }
     assert_eq!(node.readable(&senders[18]), Some(PACKET_BYTES - 8192));
     node.shard.serve_next();
-    assert_eq!(node.count_reading(&senders), 20, "a tick admits one without credit");
+    assert_eq!(admitted().count(), 7, "a tick admits one without credit");
 }
 
 #[tokio::test]

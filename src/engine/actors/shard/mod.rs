@@ -23,6 +23,7 @@
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
 //! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
 //! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
+//! - [`receive_buffers`] and [`spilling`] size the kernel's buffers.
 //! - [`taps`] traces the packets of selected connections.
 //!
 //! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
@@ -62,12 +63,14 @@ mod plain_assignment;
 mod publish_pace;
 mod queueing;
 mod reading;
+mod receive_buffers;
 mod resumption;
 mod revocation_scan;
 mod sample;
 mod sampler;
 pub mod sent_wills;
 mod session_feeds;
+mod spilling;
 pub mod state;
 mod taps;
 mod transfer;
@@ -125,5 +128,7 @@ pub fn shards(count: u16) -> Shards {
 mod memory_tests;
 #[cfg(test)]
 mod pause_tests;
+#[cfg(test)]
+mod socket_tests;
 #[cfg(test)]
 mod tests;

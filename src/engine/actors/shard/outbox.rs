@@ -340,7 +340,7 @@ impl Outbox {
             let sample = state.window.frames().map(AcknowledgedFrame::bytes_and_weight);
             state.window.entry_bytes() + extrapolated_weight(state.window.bytes(), sample)
         });
-        self.output.weight() + of_window + self.feed.as_ref().map_or(0, |fed| fed.feed.waiting().1)
+        self.output.weight() + of_window + self.feed.as_ref().map_or(0, |fed| fed.feed.weight())
     }
 
     /// The messages with QoS 1 and 2 that count for the limits of the queue, and their bytes.

@@ -90,7 +90,7 @@ impl PersistentSharedSubscriptions<'_> {
     /// Accepts a page. A page that cannot be decoded counts as lost, so the leader assigns its messages again.
     pub(super) fn take_page(mut self, TakenPage { group, request, page }: TakenPage) {
         let (name, partition, sequence) = request;
-        self.shard.charge(page.as_ref().map_or(0, QueuePage::bytes));
+        self.shard.charge(page.as_ref().map_or(0, QueuePage::weight));
         let tick = self.shard.wheel.now();
         self.with_consumer(group, |consumer| {
             if consumer.feed.peek().is_none() {

@@ -2,8 +2,8 @@
 //!
 //! Every read is charged. Without credit, reads are small, and a connection whose earlier publishes are unfinished
 //! waits for their acknowledgements. A connection that has begun a large packet, or is about to decrypt a large TLS
-//! record, waits for [credit](super::credit), and is then admitted for the rest of that packet. It reserves nothing
-//! beyond the next measurement, so a slow or stalled sender cannot hold the budget.
+//! record, waits for [credit](super::credit), and is then admitted for the rest of that packet. That rest stays
+//! reserved while the client keeps sending. A silent client loses its admission, so it cannot hold the budget.
 
 use super::link::{LargePacket, Link};
 use super::state::ShardState;
@@ -17,6 +17,17 @@ fn missing_bytes(link: &Link) -> Option<usize> {
     let tail = link.tail.try_borrow().ok().filter(|_| link.is_live.get())?;
     let total = packet_bytes_needed(&tail, FrameLimits { packet_bytes_max: usize::MAX }).ok()??;
     (total > LARGE_PACKET_BYTES.max(tail.len())).then(|| total - tail.len())
+}
+
+/// The bytes that an admitted connection is still going to read. Ends the admission of a client that does not send.
+pub(super) fn check_reserved_bytes(link: &Link, is_silent: bool) -> usize {
+    let LargePacket::Admitted { since_tick, was_sending } = link.large_packet.get() else { return 0 };
+    let Some(missing) = missing_bytes(link) else { return 0 };
+    if was_sending && !is_silent {
+        return missing;
+    }
+    link.large_packet.set(LargePacket::Arriving { since_tick });
+    0
 }
 
 /// What a connection holds once it has begun to read large TLS records: the buffer for a record, its plaintext, and the
@@ -86,7 +97,8 @@ impl ShardState {
         let Some(outbox) = self.get(target) else { return false };
         outbox.deadlines.last_read_tick = tick;
         if let Some(link) = &outbox.link {
-            link.large_packet.set(LargePacket::Admitted { since_tick: tick });
+            let was_sending = link.transport.borrow_mut().unread_bytes() > 0;
+            link.large_packet.set(LargePacket::Admitted { since_tick: tick, was_sending });
             link.wake();
         }
         true

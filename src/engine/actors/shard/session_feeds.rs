@@ -152,6 +152,7 @@ impl SessionFeeds<'_> {
         let fetch = Fetch { queue: fed.address.queue, connection: fed.connection, from, bytes_max, kind };
         let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
         let has_first_page = fed.has_first_page.clone();
+        let exempt_bytes = SMALL_WORK_BYTES.saturating_sub(fed.feed.weight());
         let promise = promise.map(|it| it.expire_after(PAGE_PROMISE_LIFETIME));
         fed.request = Some(queues.fetch(fed.address.partition, fetch, move |page| {
             if has_first_page.is_some_and(|it| it.swap(true, Ordering::Relaxed)) {
@@ -160,8 +161,8 @@ impl SessionFeeds<'_> {
             let Some(page) = page else {
                 return handle.control(Control::Close(target, CloseReason::Internal));
             };
-            let (bytes, promise) = (page.bytes(), promise.and_then(ExpiringPromise::redeem));
-            if promise.is_none() && bytes > SMALL_WORK_BYTES && handle.budget.credit() == 0 {
+            let (bytes, promise) = (page.weight(), promise.and_then(ExpiringPromise::redeem));
+            if promise.is_none() && bytes > exempt_bytes && handle.budget.credit() == 0 {
                 return handle.control(Control::PageDropped(target, bytes));
             }
             handle.budget.charge(bytes);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
-use super::holders::Holder;
+use super::holders::{Holder, ReceiveBuffers, SpillingSockets};
 use super::inbox::{InboxContents, ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
@@ -87,6 +87,8 @@ pub struct ShardState {
     pub(super) credit: ShardCredit,
     /// The connections that the next census visits.
     pub(super) holders: Vec<Holder>,
+    pub(super) receiving: ReceiveBuffers,
+    pub(super) spilling: SpillingSockets,
     /// What the last turn has left of the inbox's contents.
     pub(super) arrears: Option<Box<InboxContents>>,
     pub(super) shards: Shards,
@@ -138,6 +140,8 @@ impl ShardState {
             are_outboxes_full: false,
             credit: ShardCredit::default(),
             holders: Vec::new(),
+            receiving: ReceiveBuffers::default(),
+            spilling: SpillingSockets::default(),
             arrears: None,
             shards,
             bytes: 0,
@@ -204,6 +208,9 @@ impl ShardState {
             self.outboxes.push(Outbox::free(self.first_generation));
             u32::try_from(self.outboxes.len() - 1).expect("a shard has fewer than 2^32 connections")
         });
+        if let Some(limit) = self.receiving.limit {
+            link.transport.borrow_mut().limit_receive_buffer(Some(limit.buffer_bytes_max));
+        }
         let tick = self.wheel.now();
         let outbox = &mut self.outboxes[index as usize];
         outbox.link = Some(link);

@@ -31,6 +31,10 @@ const URGENT_PROGRESS: u64 = READ_AHEAD_MAX / 4;
 const PUBCOMP_DISTANCE_MAX: u64 = SESSION_IDENTIFIERS / 2;
 /// How long a client has to acknowledge a message whose packet identifier is needed again.
 const IDENTIFIER_WAIT_S: u64 = 10;
+/// The memory of a fetched message beside its content, and of its entry once it is sent.
+const MESSAGE_OVERHEAD_BYTES: usize = size_of::<QueuedMessage>() + size_of::<Sent>();
+/// The entries of this many sent messages are part of an ordinary connection's memory.
+const UNWEIGHED_ENTRIES_MAX: usize = 16;
 /// Reports are numbered from 1.
 const NOT_REPORTED: u64 = 0;
 
@@ -53,6 +57,11 @@ impl QueuePage {
     /// The size of the messages.
     pub fn bytes(&self) -> usize {
         self.messages.iter().map(|message| message.bytes()).sum()
+    }
+
+    /// The memory that delivering the page takes. For small messages, that is several times their size.
+    pub fn weight(&self) -> usize {
+        self.bytes() + self.messages.len() * MESSAGE_OVERHEAD_BYTES
     }
 
     /// The position after the last message.
@@ -483,6 +492,25 @@ impl Feed {
     /// The number and bytes of the messages that are fetched but not sent.
     pub fn waiting(&self) -> (usize, usize) {
         (self.waiting.len(), self.waiting_bytes)
+    }
+
+    /// The memory of the waiting messages, and of a long list of sent ones.
+    pub fn weight(&self) -> usize {
+        let entries = if self.sent.len() > UNWEIGHED_ENTRIES_MAX { self.sent.capacity() } else { 0 };
+        self.waiting_bytes + self.waiting.len() * MESSAGE_OVERHEAD_BYTES + entries * size_of::<Sent>()
+    }
+
+    /// Frees the lists that a finished burst has left empty.
+    pub fn shrink(&mut self) {
+        if self.waiting.is_empty() && self.sent.len() <= UNWEIGHED_ENTRIES_MAX {
+            self.waiting = VecDeque::new();
+            self.sent.shrink_to(UNWEIGHED_ENTRIES_MAX);
+        }
+    }
+
+    /// The number of the oldest message that the client has not completed.
+    pub fn first_in_flight(&self) -> Option<u64> {
+        self.sent.front().map(|sent| sent.position.number)
     }
 }
 
