@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -33,6 +33,10 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// A smaller disk reserve would have no effect, and is ignored.
 const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
+/// A fast client can use up the largest reserve between two polls. So while memory is low, growth by this fraction of
+/// that reserve renews the reserves.
+const RENEWALS_PER_RESERVE: u64 = 4;
+
 /// Estimates of memory use. They only rank the users, and need not add up to the measured total.
 const STORED_BYTES_FACTOR: u64 = 2;
 const SESSION_BYTES: u64 = 2048;
@@ -52,6 +56,8 @@ pub struct SharingMonitor {
     environment: Arc<Environment>,
     configured_memory_bytes: Option<u64>,
     memory: Mutex<MemoryUse>,
+    /// The memory in use when the spaces' reserves were last computed.
+    used_at_reserves: AtomicU64,
     breakdown: Mutex<MemoryBreakdown>,
     socket_bytes: Mutex<u64>,
     peer_memory: Mutex<Vec<MemoryUse>>,
@@ -71,6 +77,7 @@ impl SharingMonitor {
             environment,
             configured_memory_bytes,
             memory: Mutex::new(memory::measure(configured_memory_bytes, clock::monotonic()).memory),
+            used_at_reserves: AtomicU64::new(0),
             breakdown: Mutex::default(),
             socket_bytes: Mutex::default(),
             peer_memory: Mutex::default(),
@@ -129,6 +136,10 @@ impl SharingMonitor {
             memory = memory::measure(self.configured_memory_bytes, clock::monotonic()).memory;
         }
         *self.memory.lock() = memory;
+        let grown_bytes = memory.used_bytes.saturating_sub(self.used_at_reserves.load(Ordering::Relaxed));
+        if memory.is_low() && grown_bytes > memory.reserve_bytes_max() / RENEWALS_PER_RESERVE {
+            self.renew_reserves(&self.environment.catalog.view());
+        }
         self.environment.catalog.memory().set_use(memory, &self.peer_memory.lock());
         memory
     }
@@ -171,7 +182,7 @@ impl SharingMonitor {
         *self.breakdown.lock() = breakdown;
         reports.push((String::new(), self.report()));
         self.limit_queues(&catalog, &reports);
-        self.environment.catalog.memory().set_reserves(self.memory_reserves(&catalog));
+        self.renew_reserves(&catalog);
         *self.reports.lock() = Arc::new(reports);
     }
 
@@ -209,6 +220,11 @@ impl SharingMonitor {
                 }
             }
         }
+    }
+
+    fn renew_reserves(&self, catalog: &Catalog) {
+        self.used_at_reserves.store(self.memory.lock().used_bytes, Ordering::Relaxed);
+        self.environment.catalog.memory().set_reserves(self.memory_reserves(catalog));
     }
 
     fn memory_reserves(&self, catalog: &Catalog) -> HashMap<SpaceId, u64> {
