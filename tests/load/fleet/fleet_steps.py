@@ -5,6 +5,7 @@ import hashlib
 import json
 import random
 import re
+import shutil
 import statistics
 import time
 from collections.abc import Callable, Iterator
@@ -26,6 +27,8 @@ QUIET_RATE, QUIET_SECONDS = 20, 30
 ASLEEP_S = 35
 CYCLE_WAKES = "wakes between two snapshots"
 SAMPLE_DEVICES = 50_000
+# The CLI's memory grows with the file.
+DEVICES_PER_FILE = 1_000_000
 LIVE_DELAY_MAX_S = 0.1
 CRASHES = 3
 OVERVIEW = (
@@ -73,18 +76,23 @@ class Fleet:
         self.cluster.cli("apply", "-f", self.cluster.file("spaces.json", spaces))
 
     def import_devices(self) -> None:
+        for first in range(0, self.devices, DEVICES_PER_FILE):
+            self.import_file(range(first, min(first + DEVICES_PER_FILE, self.devices)))
+
+    def import_file(self, numbers: range) -> None:
         cluster = self.cluster
         with (cluster.folder / "meters.csv").open("w") as table:
             pems = self.certificates
             table.write(f"id,name,label.site,label.model,password_hash{',certificate_pem' if pems else ''}\n")
-            for number in range(self.devices):
+            for number in numbers:
                 table.write(f"{device_id(number)},{device_id(number)},site-{number % 1000},m{number % 7},{cheap_hash()}")
                 table.write(f',"{pems.pem(number)}"\n' if pems else "\n")
         with measured(cluster, "import csv"):
             cluster.cli("import", "csv", "meters.csv", "--registry-id", "meters", "--out", "imported")
         with measured(cluster, "apply") as row:
             cluster.cli("apply", "-f", "imported")
-            row.count = self.devices
+            row.count = len(numbers)
+        shutil.rmtree(cluster.folder / "imported")
 
     def build(self) -> Iterator[None]:
         """Builds the fleet on one node and takes a snapshot, or starts that node on the data of an earlier run."""

@@ -15,7 +15,9 @@ from shape_brokers import PASSWORD, USERNAME, Broker, Variant
 from stage import HOST
 
 UNSUBSCRIBE, UNSUBACK = 0xA2, 0xB0
-RETAIN, NO_LOCAL, RETAIN_AS_PUBLISHED = 1, 4, 8
+NO_LOCAL, RETAIN_AS_PUBLISHED = 4, 8
+QOS_BITS = 0b110
+ANSWER_HEADERS, PUBCOMP_HEADER = {0b010: bytes([PUBACK, 2]), 0b100: bytes([PUBREC, 2])}, bytes([PUBCOMP, 2])
 SESSION_EXPIRY = b"\x11" + (3600).to_bytes(4)
 FILTERS_PER_PACKET, CONCURRENT_LOGINS = 500, 100
 # A run fails if no packet arrives for this long.
@@ -115,15 +117,30 @@ class Client:
         return received
 
     def read(self) -> None:
-        data, start, answers, only_counted = self.input + self.receive(), 0, [], 0
-        while (bounds := raw_mqtt.body_bounds(data, start)) and bounds[1] <= len(data):
-            if data[start] & ~RETAIN == PUBLISH and not self.on_message:
-                only_counted += 1
+        """Deliveries and their PUBRELs are handled inline, because a broadcast has millions."""
+        data, start, answers, messages, releases = self.input + self.receive(), 0, [], 0, 0
+        size, is_counting = len(data), not self.on_message
+        while start + 2 <= size:
+            first_byte, body = data[start], start + 2
+            end = body + data[start + 1]
+            if end - body >= 0x80:
+                body, end = raw_mqtt.body_bounds(data, start) or (0, size + 1)
+            if end > size:
+                break
+            if is_counting and first_byte & 0xF0 == PUBLISH:
+                messages += 1
+                if first_byte & QOS_BITS:
+                    packet_id = body + 2 + (data[body] << 8 | data[body + 1])
+                    answers += ANSWER_HEADERS[first_byte & QOS_BITS], data[packet_id : packet_id + 2]
+            elif first_byte == PUBREL and end - body == 2:
+                releases += 1
+                answers += PUBCOMP_HEADER, data[body:end]
             else:
-                answers.append(self.answer(data[start], data[bounds[0] : bounds[1]]))
-            start = bounds[1]
-        self.run.seen[PUBLISH] += only_counted
-        self.seen[PUBLISH] += only_counted
+                answers.append(self.answer(first_byte, data[body:end]))
+            start = end
+        for seen in (self.run.seen, self.seen):
+            seen[PUBLISH] += messages
+            seen[PUBREL & 0xF0] += releases
         self.input = data[start:]
         if joined := b"".join(answers):
             self.send(joined)

@@ -177,6 +177,17 @@ def retained_search(run: Run, size: int) -> None:
         subscriber.unsubscribe("site/+/alarm")
 
 
+@shape("100 topics", 4000, is_logged=True)
+def retained_first_level(run: Run, size: int) -> None:
+    """A SUBSCRIBE to +/cmd/7 searches N retained topics with different first levels, and matches one."""
+    retain(run, [f"device-{it}/cmd/{it}" for it in range(size)])
+    subscriber = run.subscriber("status")
+    with run.measure(50 * size // 100):
+        for number in range(50):
+            subscriber.subscribe([f"+/cmd/{number}"])
+        run.expect(PUBLISH, 50)
+
+
 @shape("message", 3000)
 def retained_read(run: Run, size: int) -> None:
     """A client subscribes to # and receives N retained messages."""
@@ -314,8 +325,10 @@ def retained_flood(run: Run, size: int, qos: int) -> None:
     publishers, numbers = run.connect(size), list[int]()
     with run.measure(40 * size):
         flood(run, publishers, 40, 10_000, qos, retain=True)
-        for publisher in publishers[: len(run.broker.ports)]:
-            publisher.publish(["done"], 0, qos=1, retain=True)
+        # A PINGRESP can overtake waiting messages, but a PUBACK cannot.
+        for publisher in publishers:
+            publisher.send(publisher.message("done", qos=1, retain=True))
+        run.expect_acknowledged(1, size)
     reader = run.client()
     reader.on_message = lambda body: numbers.append(int.from_bytes(body[-4:]))
     reader.subscribe(["flood/#"], 0)
