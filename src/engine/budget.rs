@@ -15,8 +15,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::domain::memory::ReceiveLimit;
-
 /// The credit is a quarter of the room that a measurement has found. Work that cannot wait may use the other three.
 const OVERDRAFT_FACTOR: i64 = 3;
 
@@ -29,6 +27,15 @@ pub struct MemoryAllowance {
     pub measure_after_bytes: u64,
     /// The total of all [`MemoryHold`]s.
     pub held_bytes_max: u64,
+}
+
+/// What a node does if its socket buffers are large because clients send faster than it reads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ReceiveLimit {
+    /// With no more unread data than this, the buffers are large for another reason.
+    pub unread_bytes_max: u64,
+    /// The size that each receive buffer shrinks to.
+    pub buffer_bytes_max: u32,
 }
 
 /// The budget that all threads share. It is unlimited before the first measurement.

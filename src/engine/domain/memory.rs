@@ -64,15 +64,6 @@ pub struct PendingWork {
     pub draining_bytes: Option<u64>,
 }
 
-/// What a node does if its socket buffers are large because clients send faster than it reads.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReceiveLimit {
-    /// With no more unread data than this, the buffers are large for another reason.
-    pub unread_bytes_max: u64,
-    /// The size that each receive buffer shrinks to.
-    pub buffer_bytes_max: u32,
-}
-
 /// One measurement of a node's memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryUse {
@@ -168,14 +159,17 @@ impl MemoryUse {
         self.is_scarce().then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
     }
 
-    /// `None` unless the buffers of the node's `sockets` take more than half as much as is left for buffers.
-    pub fn receive_limit(self, buffer_bytes: u64, sockets: u64) -> Option<ReceiveLimit> {
-        let work_bytes = self.percent_of_limit(WORK_PERCENT_MIN);
+    /// The size that each receive buffer should shrink to. `None` unless the buffers of the node's `sockets` take more
+    /// than half as much as is left for buffers.
+    pub fn receive_buffer_bytes_max(self, buffer_bytes: u64, sockets: u64) -> Option<u32> {
         let share = self.percent_of_limit(RECEIVE_BUFFERS_PERCENT) / sockets.max(1);
-        (buffer_bytes > work_bytes.max(self.room_for_buffers() / 2)).then(|| ReceiveLimit {
-            unread_bytes_max: work_bytes / 2,
-            buffer_bytes_max: u32::try_from(share.max(CONNECTION_BYTES)).unwrap_or(u32::MAX),
-        })
+        (buffer_bytes > self.percent_of_limit(WORK_PERCENT_MIN).max(self.room_for_buffers() / 2))
+            .then(|| u32::try_from(share.max(CONNECTION_BYTES)).unwrap_or(u32::MAX))
+    }
+
+    /// This much unread data in the kernel is no reason to shrink the receive buffers.
+    pub fn unread_bytes_max(self) -> u64 {
+        self.percent_of_limit(WORK_PERCENT_MIN) / 2
     }
 
     /// How many sockets may each take [`SOCKET_BUFFER_BYTES`] of unsent data, which the node cannot shed.

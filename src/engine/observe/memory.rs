@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::domain::memory::{MemoryUse, ReceiveLimit};
+use crate::budget::ReceiveLimit;
+use crate::domain::memory::MemoryUse;
 
 /// The kernel's memory for an open TCP socket, without its buffers.
 const SOCKET_BYTES: u64 = 4096;
@@ -108,9 +109,11 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// See [`MemoryUse::receive_limit`].
+    /// See [`MemoryUse::receive_buffer_bytes_max`].
     pub fn receive_limit(self) -> Option<ReceiveLimit> {
-        self.memory.receive_limit(self.socket_bytes.saturating_sub(self.sockets * SOCKET_BYTES), self.sockets)
+        let buffer_bytes = self.socket_bytes.saturating_sub(self.sockets * SOCKET_BYTES);
+        let buffer_bytes_max = self.memory.receive_buffer_bytes_max(buffer_bytes, self.sockets)?;
+        Some(ReceiveLimit { unread_bytes_max: self.memory.unread_bytes_max(), buffer_bytes_max })
     }
 }
 

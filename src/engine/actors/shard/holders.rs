@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::TenantKey;
-use crate::domain::memory::ReceiveLimit;
+use crate::budget::ReceiveLimit;
 use crate::domain::shedding::ConnectionMemory;
 
 /// A connection that may have pending data. Idle connections are not listed, so that they cost no CPU.

@@ -7,7 +7,7 @@
 use super::link::Link;
 use super::outbox::Outbox;
 use super::state::ShardState;
-use crate::domain::memory::ReceiveLimit;
+use crate::budget::ReceiveLimit;
 
 /// The sockets that one step resizes, with up to three system calls each.
 const SOCKETS_PER_STEP: usize = 1024;

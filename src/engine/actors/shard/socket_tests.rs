@@ -13,6 +13,7 @@ use super::census::BACKLOG_TICKS_MAX;
 use super::link::Link;
 use super::memory_tests::{SmallNode, TestClient};
 use super::receive_buffers::CALM_TICKS;
+use crate::budget::ReceiveLimit;
 use crate::domain::memory::MemoryUse;
 
 #[derive(Default)]
@@ -73,7 +74,8 @@ fn connect(node: &mut SmallNode, count: usize) -> (Vec<TestClient>, Vec<Rc<Kerne
 /// Reports a measurement with 50% in use, and lets the shard read on.
 fn report_buffers(node: &mut SmallNode, buffer_bytes: u64, sockets: u64) {
     let memory = MemoryUse { used_bytes: 50_000_000, limit_bytes: 100_000_000 };
-    if let Some(limit) = memory.receive_limit(buffer_bytes, sockets) {
+    if let Some(buffer_bytes_max) = memory.receive_buffer_bytes_max(buffer_bytes, sockets) {
+        let limit = ReceiveLimit { unread_bytes_max: memory.unread_bytes_max(), buffer_bytes_max };
         node.shard.handle().budget.propose_receive_limit(limit);
     }
     (0..3).for_each(|_| node.shard.charge(1 << 20));
