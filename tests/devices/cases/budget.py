@@ -9,7 +9,16 @@ import time
 
 from nodes import Node
 from raw_client import RawClient
-from raw_mqtt import DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBLISH, SUBACK, packet, subscribe
+from raw_mqtt import (
+    DISCONNECT,
+    PINGREQ,
+    PINGRESP,
+    PUBACK,
+    PUBLISH,
+    SUBACK,
+    packet,
+    subscribe,
+)
 from stage import PATIENCE_S, same, until
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "load/shapes"))

@@ -118,7 +118,7 @@ class Client:
 
     def read(self) -> None:
         """Deliveries and their PUBRELs are handled inline, because a broadcast has millions."""
-        data, start, answers, messages, releases = self.input + self.receive(), 0, [], 0, 0
+        data, start, answers, messages, releases = self.input + self.receive(), 0, list[bytes](), 0, 0
         size, is_counting = len(data), not self.on_message
         while start + 2 <= size:
             first_byte, body = data[start], start + 2
