@@ -88,6 +88,7 @@ impl RowPage {
         self.0.len()
     }
 
+    #[inline]
     pub(super) fn view(&self) -> PageView<'_> {
         let (count, mut rest) = self.0.split_first_chunk().expect("a page begins with its number of rows");
         let prefix = unpack_slice(&mut rest);
@@ -168,7 +169,8 @@ impl<'a> PageView<'a> {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
-            match self.row(middle).suffix.cmp(suffix) {
+            // Keys differ early, so a loop is faster than a call of `memcmp`.
+            match unpack_slice(&mut &self.rows[self.start_of(middle)..]).iter().cmp(suffix) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Greater => high = middle,
                 Ordering::Equal => return Ok(middle),

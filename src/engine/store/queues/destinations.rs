@@ -173,6 +173,11 @@ impl QueueSearch {
         count
     }
 
+    /// The number of subscribers that are not looked up yet.
+    pub(super) fn remaining_count(&self) -> usize {
+        self.remaining.iter().map(|(_, range)| range.len()).sum()
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.remaining.is_empty()
     }

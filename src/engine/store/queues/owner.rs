@@ -25,7 +25,7 @@ use super::metrics::{QueueBacklog, QueueMetrics};
 use super::readers::Readers;
 use super::requeue::wastes_disk;
 use super::saved::{self, SavedPartition, damaged};
-use super::spool::{SpoolReader, SpooledDestinations};
+use super::spool::{SpoolReader, SpooledDestinations, searching_partition};
 use super::statistics::BacklogStatistics;
 use super::terms::OutputTerm;
 use super::turn::{BacklogBudget, LeaderTurn};
@@ -463,6 +463,9 @@ impl PartitionOwner for QueueOwner {
         }
         let now = self.directory.now();
         self.backlog_budget.renew(elapsed);
+        let searching = searching_partition(self.replicas.iter().filter_map(|(partition, it)| {
+            Some((*partition, &it.leader.as_ref()?.spool, it.saved.machine.state.taken))
+        }));
         for (&partition, Replica { saved, leader }) in &mut self.replicas {
             // The format may have risen during this leadership.
             if let Some(command) = leader.as_mut().and_then(|it| it.term.take_command(&*self.directory)) {
@@ -506,7 +509,7 @@ impl PartitionOwner for QueueOwner {
             turn.spent_bytes = 0;
             is_busy |= readers.serve(turn).map_err(failed)?;
             turn.spent_bytes = 0;
-            is_busy |= spool.read(turn, &mut destinations);
+            is_busy |= spool.read(turn, &mut destinations, searching);
             turn.spent_bytes = 0;
             is_busy |= maintenance.run(turn).map_err(failed)?;
             turn.spent_bytes = 0;

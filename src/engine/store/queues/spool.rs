@@ -56,12 +56,31 @@ impl SpoolReader {
         if applied >= self.proposed { self.seen.max(applied) } else { applied }
     }
 
-    /// Consumes the next items. Returns whether more could be consumed right away.
-    pub(super) fn read(&mut self, turn: &mut LeaderTurn<'_>, known: &mut SpooledDestinations) -> bool {
+    /// One batch is proposed at a time, which bounds the uncommitted data.
+    fn may_read(&self, applied: Stamp) -> bool {
+        self.has_more && applied >= self.proposed
+    }
+
+    /// The item of a search that needs more than one further turn.
+    fn long_search(&self) -> Option<Stamp> {
+        let is_long = |search: &&QueueSearch| search.remaining_count() > BUDGET_BYTES.get() / LOOKUP_BYTES;
+        self.search.as_ref().filter(is_long).map(|search| search.destinations.stamp)
+    }
+
+    /// Consumes the next items. Returns whether more could be consumed right away. `searching` is the result of
+    /// [`searching_partition`].
+    pub(super) fn read(
+        &mut self,
+        turn: &mut LeaderTurn<'_>,
+        known: &mut SpooledDestinations,
+        searching: Option<u16>,
+    ) -> bool {
         let applied = turn.saved.machine.state.taken;
-        // Propose one batch at a time, which bounds the uncommitted data.
-        if !self.has_more || applied < self.proposed {
+        if !self.may_read(applied) {
             return false;
+        }
+        if self.long_search().is_some() && searching != Some(turn.partition) {
+            return true;
         }
         let catalog = turn.catalog();
         self.seen = self.seen.max(applied).max(catalog.spool_taken(turn.partition));
@@ -127,6 +146,19 @@ impl SpoolReader {
         self.search = Some(search);
         None
     }
+}
+
+/// The only partition that may continue a long search in this turn: the one with the oldest item. `readers` has each
+/// leader's partition and applied spool position.
+///
+/// A broadcast is applied in one step for each partition. If all searches ended together, these steps would follow
+/// each other, and other messages would wait for the whole fleet.
+pub(super) fn searching_partition<'a>(
+    readers: impl Iterator<Item = (u16, &'a SpoolReader, Stamp)>,
+) -> Option<u16> {
+    let running = readers.filter(|(_, reader, applied)| reader.may_read(*applied));
+    let searches = running.filter_map(|(partition, reader, _)| Some((reader.long_search()?, partition)));
+    searches.min().map(|(_, partition)| partition)
 }
 
 fn take(

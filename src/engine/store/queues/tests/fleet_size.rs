@@ -26,7 +26,7 @@ use crate::store::queues::destinations::{SubscriberIndex, partitions_of_topic};
 use crate::store::queues::feeds::Feeds;
 use crate::store::queues::maintenance::Maintenance;
 use crate::store::queues::saved::SavedPartition;
-use crate::store::queues::spool::SpoolReader;
+use crate::store::queues::spool::{SpoolReader, searching_partition};
 use crate::store::queues::statistics::BacklogStatistics;
 use crate::store::queues::turn::{BUDGET_BYTES, LeaderTurn};
 use crate::store::queues::{Fetch, FetchKind, QueueDirectory, QueuedAmount};
@@ -151,7 +151,7 @@ fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
         reader.has_more = true;
         // Leave a budget for only a few lookups.
         let (of_turn, commands) = run_turns(&node, &empty_partition(), BUDGET_BYTES.get() - 4096, |turn| {
-            reader.read(turn, &mut BTreeMap::new())
+            reader.read(turn, &mut BTreeMap::new(), Some(0))
         });
         let [QueueCommand::Append(queues, _), QueueCommand::Taken(taken)] = &commands[..] else {
             panic!("{commands:?}")
@@ -165,6 +165,33 @@ fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
         (of_turn, of_publisher)
     });
     assert_eq!(work[0], work[1]);
+}
+
+/// All partitions applied a broadcast at the same moment, so other messages waited for the whole fleet.
+#[test]
+fn partitions_propose_a_large_broadcast_one_after_another() {
+    let _tiny = rookery_thresholds::select_on_this_thread(true);
+    let mut fleet = SleepingFleet::new(1000, QoS::AtLeastOnce);
+    fleet.broadcast("on".into());
+    let node = FleetNode::new(&fleet);
+    let mut readers = [0, 1].map(|_| SpoolReader::default());
+    readers.iter_mut().for_each(|reader| reader.has_more = true);
+    let (mut turns, mut ended_in) = (0, [0, 0]);
+    // No proposal is applied, so the second partition does not depend on the first one's commit.
+    let (_, commands) = run_turns(&node, &empty_partition(), 0, |turn| {
+        turns += 1;
+        let searching = searching_partition((0..).zip(&readers).map(|(at, it)| (at, it, Stamp::default())));
+        for (partition, reader) in (0..).zip(&mut readers) {
+            (turn.partition, turn.spent_bytes) = (partition, 0);
+            if reader.read(turn, &mut BTreeMap::new(), searching) {
+                ended_in[usize::from(partition)] = turns + 1;
+            }
+        }
+        ended_in.contains(&(turns + 1))
+    });
+    assert!(ended_in[1] > ended_in[0] * 3 / 2, "{ended_in:?}");
+    let counts = commands.iter().map(|it| if let QueueCommand::Append(ids, _) = it { ids.len() } else { 0 });
+    assert_eq!(counts.sum::<usize>(), 1000);
 }
 
 /// A changed setting, or a new leader, visited every queue of every partition in one turn.
