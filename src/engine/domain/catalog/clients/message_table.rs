@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::space_messages::SpaceMessages;
+use super::space_messages::{SpaceMessages, content_bytes, expiry_time};
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::rejection::{Limit, Rejection};
@@ -54,11 +54,11 @@ impl Holder {
     }
 
     /// `None` if a backend or broker client published to a custom topic. Only the byte quota applies then.
-    fn of(message: &StoredMessage) -> Option<Self> {
-        if message.topic.starts_with('$') {
-            return message.topic.split('/').nth(1).map(|id| Self::Entity(id.into()));
+    fn of(topic: &str, publishing_device: Option<&DeviceId>) -> Option<Self> {
+        if topic.starts_with('$') {
+            return topic.split('/').nth(1).map(|id| Self::Entity(id.into()));
         }
-        message.publishing_device().cloned().map(Self::Publisher)
+        publishing_device.cloned().map(Self::Publisher)
     }
 }
 
@@ -97,10 +97,10 @@ impl Messages {
         limits: &CatalogLimits,
         limits_only_growth: bool,
     ) -> Result<u64, Rejection> {
-        let old = self.get(space, &message.topic);
+        let old = self.by_space.get(space).and_then(|topics| topics.summary(&message.topic));
         // If the same publisher replaces a message, the topic is already counted.
-        if old.as_ref().is_none_or(|old| old.publishing_device() != message.publishing_device())
-            && let Some(holder) = &Holder::of(message)
+        if old.as_ref().is_none_or(|old| old.publishing_device.as_ref() != message.publishing_device())
+            && let Some(holder) = &Holder::of(&message.topic, message.publishing_device())
         {
             let (limit, max) = match holder {
                 Holder::Entity(_) => {
@@ -120,7 +120,8 @@ impl Messages {
                 return Err(Rejection::TooMany { limit, max });
             }
         }
-        let bytes = self.bytes - old.map_or(0, |old| old.counted_bytes()) + message.counted_bytes();
+        let old_bytes = old.map_or(0, |old| counted_bytes(&message.topic, old.content_bytes));
+        let bytes = self.bytes - old_bytes + message.counted_bytes();
         let max = limits.permanent_bytes_max;
         if bytes > max && (bytes > self.bytes || !limits_only_growth) {
             return Err(Rejection::TooMany { limit: Limit::PermanentBytes, max });
@@ -136,24 +137,19 @@ impl Messages {
         let message: Arc<StoredMessage> = message.into();
         self.bytes += message.counted_bytes();
         let topics = self.by_space.entry(space.clone()).or_default();
-        let old = topics.get(&message.topic);
+        let old = topics.summary(&message.topic);
         topics.insert(&message);
-        if let Some(at) = old.as_ref().and_then(|old| old.expires_at()) {
+        if let Some(at) = old.as_ref().and_then(|old| old.expires_at) {
             self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
         }
         if let Some(at) = message.expires_at() {
             self.expiring.insert((at, space.clone(), Arc::clone(&message.topic)));
         }
-        match old {
-            Some(old) if old.publishing_device() == message.publishing_device() => {
-                self.bytes -= old.counted_bytes()
-            }
-            Some(old) => {
-                self.bytes -= old.counted_bytes();
-                self.release(&old);
-                self.count(space, &message);
-            }
-            None => self.count(space, &message),
+        let Some(old) = old else { return self.count(space, &message) };
+        self.bytes -= counted_bytes(&message.topic, old.content_bytes);
+        if old.publishing_device.as_ref() != message.publishing_device() {
+            self.release(&message.topic, old.publishing_device.as_ref());
+            self.count(space, &message);
         }
     }
 
@@ -178,7 +174,8 @@ impl Messages {
             if !first.topic.starts_with('$') {
                 self.count(space, &first);
             } else if entity_topics > UNCOUNTED_TOPICS_MAX {
-                self.counts.extend(Holder::of(&first).map(|holder| (holder, entity_topics as u64)));
+                self.counts
+                    .extend(Holder::of(&first.topic, None).map(|holder| (holder, entity_topics as u64)));
             }
         }
     }
@@ -193,7 +190,7 @@ impl Messages {
             self.expiring.remove(&(at, space.clone(), Arc::clone(&old.topic)));
         }
         self.bytes -= old.counted_bytes();
-        self.release(&old);
+        self.release(&old.topic, old.publishing_device());
     }
 
     /// The space and topic of the message that expired first, if any has expired.
@@ -219,7 +216,7 @@ impl Messages {
 
     /// Adds the topic of a message that was just inserted to its holder's count.
     fn count(&mut self, space: &SpaceId, message: &StoredMessage) {
-        let Some(holder) = Holder::of(message) else { return };
+        let Some(holder) = Holder::of(&message.topic, message.publishing_device()) else { return };
         let known = self.counts.get(&holder).map(|count| count + 1);
         let count = match &holder {
             Holder::Publisher(device) => {
@@ -234,10 +231,10 @@ impl Messages {
     }
 
     /// Undoes [`Self::count`].
-    fn release(&mut self, message: &StoredMessage) {
-        let Some(holder) = Holder::of(message) else { return };
+    fn release(&mut self, topic: &Arc<str>, publishing_device: Option<&DeviceId>) {
+        let Some(holder) = Holder::of(topic, publishing_device) else { return };
         if let Holder::Publisher(device) = &holder {
-            self.published.remove(&(device.clone(), Arc::clone(&message.topic)));
+            self.published.remove(&(device.clone(), Arc::clone(topic)));
         }
         match self.counts.get(&holder).copied() {
             Some(count) if count - 1 > holder.uncounted_max() => self.counts.insert(holder, count - 1),
@@ -279,21 +276,19 @@ fn entity_prefix(topic: &str) -> Option<&str> {
     Some(&topic[..=end])
 }
 
+fn counted_bytes(topic: &str, content_bytes: usize) -> u64 {
+    (topic.len() + content_bytes) as u64 + MESSAGE_OVERHEAD_BYTES
+}
+
 impl StoredMessage {
     /// The size that counts toward the byte quota.
     pub fn counted_bytes(&self) -> u64 {
-        let claims = self.claims().into_iter().flat_map(|claims| claims.labels.iter());
-        let claim_bytes: usize =
-            claims.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
-        let claim_bytes = claim_bytes + self.claims().map_or(0, |claims| claims.topics.bytes());
-        (self.topic.len() + self.payload.len() + self.properties.len() + claim_bytes) as u64
-            + MESSAGE_OVERHEAD_BYTES
+        counted_bytes(&self.topic, content_bytes(self))
     }
 
     /// When the message expires, if it has an expiry interval.
     pub fn expires_at(&self) -> Option<Timestamp> {
-        let seconds = Properties::from_checked(&self.properties).expiry_s()?;
-        Some(self.at.plus_seconds(seconds.into()))
+        expiry_time(self.at, &self.properties)
     }
 
     /// The properties to send at `now`; `None` if the message has expired or its topic cannot be sent. Older releases

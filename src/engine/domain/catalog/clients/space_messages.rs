@@ -11,6 +11,8 @@ use smol_str::SmolStr;
 use crate::domain::catalog::entity::{StoredMessage, StoredPublisher};
 use crate::domain::id::DeviceId;
 use crate::domain::packed::{Pack, PackedRow, PageTree, pack_slice, unpack_slice};
+use crate::domain::timestamp::Timestamp;
+use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
 /// A message with more bytes of payload and properties stays whole, so that its readers share the payload.
@@ -23,6 +25,39 @@ pub(in crate::domain::catalog) struct SpaceMessages {
     rows: PageTree,
     /// The messages that are large or have claims.
     whole: OrdMap<Arc<str>, Arc<StoredMessage>>,
+}
+
+/// What quotas and indices need from a message that is being replaced. Reading a summary does not allocate.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct MessageSummary {
+    pub(super) content_bytes: usize,
+    pub(super) expires_at: Option<Timestamp>,
+    pub(super) publishing_device: Option<DeviceId>,
+}
+
+impl MessageSummary {
+    pub(super) fn of(message: &StoredMessage) -> Self {
+        Self {
+            content_bytes: content_bytes(message),
+            expires_at: expiry_time(message.at, &message.properties),
+            publishing_device: message.publishing_device().cloned(),
+        }
+    }
+}
+
+/// The bytes of a message's payload, properties and claims.
+pub(super) fn content_bytes(message: &StoredMessage) -> usize {
+    let labels = message.claims().into_iter().flat_map(|claims| claims.labels.iter());
+    let label_bytes: usize =
+        labels.map(|(key, value)| key.len() + value.as_deref().map_or(0, str::len)).sum();
+    let claim_bytes = label_bytes + message.claims().map_or(0, |claims| claims.topics.bytes());
+    message.payload.len() + message.properties.len() + claim_bytes
+}
+
+/// When a message that was published `at` expires, if its properties have an expiry interval.
+pub(super) fn expiry_time(at: Timestamp, properties: &[u8]) -> Option<Timestamp> {
+    let seconds = Properties::from_checked(properties).expiry_s()?;
+    Some(at.plus_seconds(seconds.into()))
 }
 
 /// A message that is not unpacked yet.
@@ -64,6 +99,19 @@ impl SpaceMessages {
 
     pub(super) fn get(&self, topic: &str) -> Option<Arc<StoredMessage>> {
         Some(self.message(topic, self.rows.get(topic.as_bytes())?))
+    }
+
+    pub(super) fn summary(&self, topic: &str) -> Option<MessageSummary> {
+        let value = self.rows.get(topic.as_bytes())?;
+        if value.is_empty() {
+            return Some(MessageSummary::of(&self.whole[topic]));
+        }
+        let PackedFields { at, publisher, properties, payload, .. } = PackedFields::read(value);
+        Some(MessageSummary {
+            content_bytes: payload.len() + properties.len(),
+            expires_at: expiry_time(at, properties),
+            publishing_device: publisher,
+        })
     }
 
     /// The message of a topic, only if the table shares that message with its readers.
@@ -132,26 +180,49 @@ fn pack(message: &StoredMessage) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn unpack(topic: &str, mut value: &[u8]) -> StoredMessage {
-    let bytes = &mut value;
-    let publisher =
-        |device: SmolStr| Arc::new(StoredPublisher { device: DeviceId::new(device), claims: None });
+/// The fields of a packed message, in the order in which [`pack`] writes them.
+struct PackedFields<'a> {
+    qos: QoS,
+    index: u64,
+    offset: u32,
+    at: Timestamp,
+    publisher: Option<DeviceId>,
+    properties: &'a [u8],
+    payload: &'a [u8],
+}
+
+impl<'a> PackedFields<'a> {
+    fn read(mut value: &'a [u8]) -> Self {
+        let bytes = &mut value;
+        Self {
+            qos: QoS::from_bits(Pack::unpack(bytes)).expect("a QoS was packed"),
+            index: Pack::unpack(bytes),
+            offset: Pack::unpack(bytes),
+            at: Pack::unpack(bytes),
+            publisher: Option::<SmolStr>::unpack(bytes).map(DeviceId::new),
+            properties: unpack_slice(bytes),
+            payload: bytes,
+        }
+    }
+}
+
+fn unpack(topic: &str, value: &[u8]) -> StoredMessage {
+    let PackedFields { qos, index, offset, at, publisher, properties, payload } = PackedFields::read(value);
     StoredMessage {
         topic: topic.into(),
-        qos: QoS::from_bits(Pack::unpack(bytes)).expect("a QoS was packed"),
-        index: Pack::unpack(bytes),
-        offset: Pack::unpack(bytes),
-        at: Pack::unpack(bytes),
-        publisher: Option::unpack(bytes).map(publisher),
-        properties: unpack_slice(bytes).into(),
-        payload: Bytes::copy_from_slice(bytes),
+        qos,
+        index,
+        offset,
+        at,
+        publisher: publisher.map(|device| Arc::new(StoredPublisher { device, claims: None })),
+        properties: properties.into(),
+        payload: Bytes::copy_from_slice(payload),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::timestamp::Timestamp;
 
     #[test]
     fn packed_and_whole_messages_keep_their_content_and_replace_each_other() {
@@ -171,16 +242,25 @@ mod tests {
             StoredMessage { publisher: Some(publisher.into()), ..small.clone() }
         };
         let large = StoredMessage { payload: vec![0; 511].into(), ..small.clone() };
+        let expiring = StoredMessage {
+            payload: "on".into(),
+            properties: [2, 0, 0, 0, 60].into(),
+            at: Timestamp::from_nanoseconds(7),
+            ..small.clone()
+        };
+        assert!(expiring.expires_at().is_some());
         let mut table = SpaceMessages::default();
         for (message, is_whole) in [
             (small.clone(), false),
             (large, true),
+            (expiring, false),
             (published(None), false),
             (published(Some(Arc::default())), true),
         ] {
             let message = Arc::new(message);
             table.insert(&message);
             assert_eq!(table.get(&message.topic).as_ref(), Some(&message));
+            assert_eq!(table.summary(&message.topic), Some(MessageSummary::of(&message)));
             assert_eq!(table.get_whole(&message.topic).is_some(), is_whole);
             assert_eq!(Vec::from_iter(table.messages()), [message]);
         }
