@@ -393,6 +393,7 @@ impl Group {
 
     pub(super) fn flush_begins(&mut self) {
         self.flushing = self.core.saved;
+        self.receiver.discard_if_obsolete(&self.core);
         self.receiver.flush_begins();
     }
 

@@ -145,6 +145,14 @@ impl SnapshotReceiver {
         self.discard(core);
     }
 
+    /// Discards a partial snapshot once the replica has caught up from the log. No further piece would be accepted.
+    pub(super) fn discard_if_obsolete(&mut self, core: &ReplicaCore) {
+        let is_obsolete = |it: &Arriving| it.record.applied.map(convert::log_id) <= core.applied();
+        if self.is_receiving() && self.arriving.as_ref().is_some_and(is_obsolete) {
+            self.discard(core);
+        }
+    }
+
     /// Discards a snapshot that has not been installed.
     pub(super) fn discard(&mut self, core: &ReplicaCore) {
         if let Some(arriving) = self.arriving.take().filter(|it| it.stage != Stage::Installed) {

@@ -22,6 +22,7 @@ mod group_commit;
 mod liveness;
 mod meter;
 mod node;
+mod snapshots;
 mod wakes;
 mod worker;
 mod world;

@@ -88,6 +88,8 @@ pub(super) struct World {
     pub(super) elections: BTreeSet<(u32, u64)>,
     /// The partition of every snapshot that a node has begun to send.
     pub(super) snapshots: Vec<u32>,
+    /// Changes each frame that a node sends.
+    pub(super) edit_frame: Box<dyn FnMut(&mut PartitionFrame)>,
     /// The catalog after each entry, with the entry's events.
     entries: Vec<(Catalog, Vec<Event>)>,
     frames: BTreeMap<(u32, u32), VecDeque<(Duration, PartitionFrame)>>,
@@ -107,6 +109,7 @@ impl World {
             catalog: Catalog::new(),
             elections: BTreeSet::new(),
             snapshots: Vec::new(),
+            edit_frame: Box::new(|_| {}),
             entries: Vec::new(),
             frames: BTreeMap::new(),
             without,
@@ -273,6 +276,7 @@ impl World {
                 Some(Body::Piece(piece)) if piece.number == 0 => Some(item.partition),
                 _ => None,
             }));
+            (self.edit_frame)(&mut frame);
             self.renumber((id, to as u32), &mut frame);
             let due = now + Duration::from_millis(self.chance.random_range(0..8));
             self.frames.entry((id, to as u32)).or_default().push_back((due, frame));
