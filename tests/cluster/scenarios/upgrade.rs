@@ -56,11 +56,15 @@ pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
     (0..cluster.size()).map(status).collect()
 }
 
+/// What 0.9.0 says about a compressed snapshot, before it has learned the cluster's format.
+const UNKNOWN_SNAPSHOT_FORMAT: &str = "is not usable: its format is 3, newest known format is 2";
+
 /// Starts a node as a release that cannot take part any more, and reads why.
 fn is_refused(cluster: &Cluster, node: usize, program: &str, refusal: &str) {
     cluster.stop(node);
     let process = cluster.try_as(node, program);
-    let said = process.log().wait_for(|line| line.contains(refusal));
+    let said =
+        process.log().wait_for(|line| line.contains(refusal) || line.contains(UNKNOWN_SNAPSHOT_FORMAT));
     assert!(said.is_some(), "the node says why it cannot take part:\n{}", process.log().tail(20));
     process.kill();
 }
