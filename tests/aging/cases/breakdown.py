@@ -25,6 +25,7 @@ from swarm import cheap_password
 
 SCALE = float(os.environ.get("ROOKERY_BREAKDOWN_SCALE", "1"))
 BATCH = 1000
+# The first persistent sessions start the queue partitions, which costs the same for any fleet.
 WARM_UP_SESSIONS = 300
 
 
@@ -89,9 +90,12 @@ def sleeping_devices(stage):
         client.publish("$me/device/state", ['{"reading": 123456}'])
         client.leave()
 
-    with explained(node), ThreadPoolExecutor(100) as pool:
-        apply_devices(node, count, describe)
-        list(pool.map(wake, range(count)))
+    with ThreadPoolExecutor(100) as pool:
+        apply_devices(node, WARM_UP_SESSIONS, lambda number: describe(count + number))
+        list(pool.map(wake, range(count, count + WARM_UP_SESSIONS)))
+        with explained(node):
+            apply_devices(node, count, describe)
+            list(pool.map(wake, range(count)))
 
 
 def connections(stage):
@@ -138,7 +142,6 @@ def topic_lists(stage):
         client.subscribe("homes/#").leave()
 
     with ThreadPoolExecutor(50) as pool:
-        # The first persistent sessions start the queue partitions, which costs the same for any fleet.
         list(pool.map(wake, range(WARM_UP_SESSIONS)))
         with explained(node):
             list(pool.map(wake, range(WARM_UP_SESSIONS, WARM_UP_SESSIONS + count)))
