@@ -170,6 +170,9 @@ impl World {
         self.accept_command(device, number);
         self.update_expected(device, number, |it| it.is_sent = true);
         let change = &self.changes[number];
+        // A repeated proposal can start an offline device, whose command then waits ahead of newer ones.
+        let rollout = self.cluster.rollout(&change.name);
+        let start_index = rollout.and_then(|it| Some(it.records.get(&handover.device)?.start_index));
         let violations = self.devices[device].commands.iter().filter_map(|other| {
             let theirs = &self.changes[other.change];
             // A successor counts even if its own pass or handover is still in progress.
@@ -181,6 +184,7 @@ impl World {
             }
             let has_same_key = !change.command.key.is_empty() && theirs.command.key == change.command.key;
             let is_unnamed = scope == Scope::Rollout
+                && start_index.is_none_or(|index| index > theirs.previous_index)
                 && theirs.command.subtopic == change.command.subtopic
                 && !theirs.named.contains(&change.name);
             (other.change > number && other.is_accepted && (has_same_key || is_unnamed))

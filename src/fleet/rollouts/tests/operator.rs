@@ -34,6 +34,8 @@ pub enum Scope {
 pub struct OperatorChange {
     pub name: String,
     pub scope: Scope,
+    /// The last log index before the change.
+    pub previous_index: u64,
     /// Empty for a command.
     pub keys: &'static [&'static str],
     pub has_boot_loop: bool,
@@ -86,6 +88,7 @@ impl World {
         OperatorChange {
             name: format!("change-{number}"),
             scope,
+            previous_index: self.cluster.catalog.applied_index(),
             keys: if is_patch { self.pick(&keys) } else { &[] },
             has_boot_loop: false,
             command: if is_patch { CommandTemplate::default() } else { command },
