@@ -82,7 +82,7 @@ def measure(stage: Stage) -> None:
     variant = Variant(cluster=True)
     broker = Rookery(stage, variant, long_lease=False)
     steps = changes(stage, broker.servers)
-    broker.servers, broker.ports = broker.servers[:1], broker.ports[:1]
+    broker.servers, broker.client_ports = broker.servers[:1], broker.client_ports[:1]
 
     def step() -> str | None:
         name = next(steps, None)
