@@ -18,6 +18,14 @@ fn path(relative: &str) -> String {
     repository().join(relative).display().to_string()
 }
 
+/// Any change, even of a comment, makes dpkg ask operators who have edited the file. An unattended upgrade then fails.
+#[test]
+fn the_packaged_settings_are_those_of_earlier_releases() {
+    let mut command = Command::new("git");
+    command.args(["hash-object", "--no-filters", &path("deploy/systemd/rookery.toml")]);
+    assert_eq!(script::finish(&mut command, "").output.trim(), "d443193cb41fa12a745d13022a58fb81ec26171d");
+}
+
 #[test]
 fn the_manifests_are_valid_and_agree_with_each_other() {
     python("manifests.py", &[&path("deploy/helm/rookery"), &path("deploy/kustomize"), &path(".")]);
