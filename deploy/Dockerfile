@@ -1,4 +1,4 @@
-# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.10.0 .
+# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.11.0 .
 
 FROM rust:1.95-trixie AS build
 WORKDIR /source
