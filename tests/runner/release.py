@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.9.0"
-COMMIT = "427ba16"
+VERSION = "0.10.0"
+COMMIT = "1acb4a0"
 # The newest data format that it writes.
-FORMAT = 9
+FORMAT = 10
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

@@ -21,6 +21,8 @@ pub const FORMAT_8: u32 = 8;
 pub const FORMAT_9: u32 = 9;
 /// The format of release 0.10.0.
 pub const FORMAT_10: u32 = 10;
+/// The format of release 0.11.0.
+pub const FORMAT_11: u32 = 11;
 
 /// Something that the cluster can use only from a certain data format on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -93,7 +93,7 @@ pub const STORAGE_DIRECTORY: &str = "raft";
 /// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
 /// that adds a format raises the second number, but writes the new format only once the cluster has switched to it
 /// (`Proposer::format`). The following release may raise the first number. See docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(1, features::FORMAT_10);
+pub const FORMATS: Formats = Formats::new(1, features::FORMAT_11);
 
 #[cfg(test)]
 mod tests;

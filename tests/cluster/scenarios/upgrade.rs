@@ -22,7 +22,7 @@ use crate::{binary, workload::Workload};
 const SESSIONS_FORMAT: u64 = 3;
 
 /// The newest format that the server under test writes.
-pub(super) const NEWEST_FORMAT: u64 = 10;
+pub(super) const NEWEST_FORMAT: u64 = 11;
 
 /// A release, as clusters tell it from others.
 pub(super) struct Release {
