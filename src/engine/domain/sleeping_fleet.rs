@@ -59,7 +59,7 @@ fn device_id(device: u32) -> DeviceId {
 impl SleepingFleet {
     /// The devices go offline at time 0.
     pub(crate) fn new(devices: u32, qos: QoS) -> Self {
-        let mut fleet = Self { catalog: Catalog::new(), sessions: Vec::new() };
+        let mut fleet = Self { catalog: Catalog::in_newest_format(), sessions: Vec::new() };
         fleet.catalog.node_changed(1, NODE, Some(EPOCH), &mut Vec::new());
         fleet.apply(fleet.mutation(Change::CreateRegistry(CreateRegistry {
             id: RegistryId::new("r"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rookery_cluster::partitions::PartitionOptions;
 use rookery_cluster::{
     Barrier, ClusterNode, Effects, Lease, Links, NodeOptions, NodeSnapshotError, NodeStatus, PeerService,
-    SnapshotProgress,
+    Release, SnapshotProgress,
 };
 use tokio::sync::watch;
 
@@ -62,6 +62,7 @@ impl StoreOptions {
         let observed = Arc::clone(&sync_times);
         let node = NodeOptions {
             node_name: node_name.into(),
+            release: Release { version: String::new(), formats: super::FORMATS },
             sync_observer: Arc::new(move |time| observed.record(time)),
             ..NodeOptions::new(data_dir)
         };

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 
 use super::*;
-use crate::store::Feature;
 use crate::store::{self, Lease, StoreOptions};
 
 mod forwarding;
@@ -63,9 +62,6 @@ struct World {
     _directory: tempfile::TempDir,
 }
 
-/// In this data format, connections publish their last wills themselves.
-const FIRST_FORMAT: store::Formats = store::Formats::new(1, 1);
-
 impl World {
     async fn new() -> Self {
         Self::with_passwords(VerifierSettings::default()).await
@@ -73,14 +69,14 @@ impl World {
 
     /// A node that has lost its cluster.
     async fn fenced() -> Self {
-        Self::with(VerifierSettings::default(), Some(Lease::default()), FIRST_FORMAT).await
+        Self::with(VerifierSettings::default(), Some(Lease::default())).await
     }
 
     async fn with_passwords(passwords: VerifierSettings) -> Self {
-        Self::with(passwords, None, FIRST_FORMAT).await
+        Self::with(passwords, None).await
     }
 
-    async fn with(passwords: VerifierSettings, lease: Option<Lease>, formats: store::Formats) -> Self {
+    async fn with(passwords: VerifierSettings, lease: Option<Lease>) -> Self {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let shards = shard::shards(1);
         let links = FakeLinks::default();
@@ -89,16 +85,14 @@ impl World {
         let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()]);
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
-        let mut options = StoreOptions::new(temporary.path().join("raft"), "test".to_owned());
-        options.node.release.formats = formats;
+        let options = StoreOptions::new(temporary.path().join("raft"), "test".to_owned());
         let store = store::open(options, Arc::new(observer), effects, Arc::new(store::NoPeers))
             .await
             .expect("an empty store opens");
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id).expect("a small number"));
         let catalog = store.catalog();
         let certificate = PeerCertificate { digest: [7; 32], fingerprint: Fingerprint::from_sha1(&[7; 20]) };
-        let broker =
-            create_broker(&certificate, if catalog.supports(Feature::PERSISTENT_SESSIONS) { 60 } else { 0 });
+        let broker = create_broker(&certificate, 60);
         catalog.propose(Command::Mutate(broker)).await.expect("the broker is created");
         let verifier = Arc::new(PasswordVerifier::start(passwords, Arc::default()).expect("threads"));
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));

@@ -113,7 +113,7 @@ async fn a_message_of_another_node_reaches_the_sessions_here_and_goes_no_further
 /// A slow link may bring a message after its subscriber, who got it on another node, has moved here.
 #[actix_rt::test]
 async fn a_late_message_with_qos_0_does_not_reach_the_next_connection_of_a_persistent_session() {
-    let world = World::with(VerifierSettings::default(), None, store::FORMATS).await;
+    let world = World::new().await;
     let resume = async |is_present: bool| {
         let ((mut client, far), mut packet) = (tokio::io::duplex(4096), Vec::new());
         world.accept(Box::new(far));
@@ -216,31 +216,6 @@ async fn qos_0_is_dropped_and_counted_when_a_node_cannot_be_reached_and_enough_w
     assert_eq!(world.counter(|counters| counters.messages_dropped_link_full.get()), 1);
     let expected = [publish("a", b"1", QoS::AtMostOnce), publish("a", b"2", QoS::AtMostOnce)].concat();
     assert_eq!(read(&mut witness, expected.len()).await, expected, "sessions here get all");
-}
-
-#[actix_rt::test]
-async fn a_will_goes_to_other_nodes_behind_what_its_client_has_published() {
-    let world = World::new().await;
-    world.subscribe_elsewhere(OTHER, "#", QoS::AtLeastOnce);
-    let mut witness = world.subscriber("wills/+", QoS::AtMostOnce).await;
-    let mut client = world.client(Some("wills/a")).await;
-    client.write_all(&publish("a", b"last", QoS::AtMostOnce)).await.expect("the server reads");
-    drop(client);
-    let will = publish("wills/a", b"gone", QoS::AtMostOnce);
-    assert_eq!(read(&mut witness, will.len()).await, will);
-    ping(&mut witness).await;
-    let expected = [message("a", QoS::AtMostOnce, b"last"), message("wills/a", QoS::AtMostOnce, b"gone")];
-    assert_eq!(world.sent(), expected);
-    // A client that reconnects to the session has to find it, so that it can wait for the will.
-    assert_eq!(world.environment.catalog.read(|catalog| catalog.all_sessions().count()), 2);
-    let chunks = world.links.messages(OTHER).len() as u64;
-    world.peers.acknowledged(OTHER, chunks);
-    let has_left = async {
-        while world.environment.catalog.read(|catalog| catalog.all_sessions().count()) > 1 {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), has_left).await.expect("its end is in the log in time");
 }
 
 #[actix_rt::test]

@@ -199,7 +199,7 @@ async fn after_a_snapshot_indices_and_connections_are_those_of_the_new_state() {
 /// A resumed session that repeated a subscription paid a log entry, and invalidated all routes of its space.
 #[actix_rt::test]
 async fn repeating_a_subscription_of_a_persistent_session_bypasses_the_log() {
-    let world = World::with(VerifierSettings::default(), None, store::FORMATS).await;
+    let world = World::new().await;
     let (mut client, far) = tokio::io::duplex(4096);
     world.accept(Box::new(far));
     let mut packet = Vec::new();

@@ -6,14 +6,9 @@ use super::*;
 use crate::domain::catalog::Catalog;
 use crate::store::{ApplyObserver as _, PeerService as _};
 
-/// A node that writes the newest format.
-async fn newest() -> World {
-    World::with(VerifierSettings::default(), None, store::FORMATS).await
-}
-
 #[actix_rt::test]
 async fn the_end_is_reported_when_other_nodes_have_what_the_client_has_published() {
-    let world = newest().await;
+    let world = World::new().await;
     world.subscribe_elsewhere(OTHER, "#", QoS::AtLeastOnce);
     let mut witness = world.subscriber("wills/+", QoS::AtMostOnce).await;
     let mut client = world.client(Some("wills/a")).await;
@@ -33,7 +28,7 @@ async fn the_end_is_reported_when_other_nodes_have_what_the_client_has_published
 
 #[actix_rt::test]
 async fn a_snapshot_that_may_hide_a_will_closes_the_subscribers() {
-    let world = newest().await;
+    let world = World::new().await;
     let mut witness = world.subscriber("wills/+", QoS::AtMostOnce).await;
     let mut bystander = world.client(None).await;
     drop(world.client(Some("wills/a")).await);

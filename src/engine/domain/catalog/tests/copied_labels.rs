@@ -48,10 +48,7 @@ fn authenticator() -> HttpAuthenticator {
 }
 
 fn with_authenticator(has_format_6: bool) -> Fixture {
-    let mut fixture = Fixture::new();
-    if has_format_6 {
-        fixture.catalog.enter_format(6);
-    }
+    let mut fixture = if has_format_6 { Fixture::new() } else { Fixture::new().in_format(5) };
     fixture
         .apply(Command::ChangeIdentity(IdentityChange::PutAuthenticator(Arc::new(authenticator()))))
         .unwrap();
@@ -148,7 +145,7 @@ fn a_repeated_label_is_a_copy_only_if_it_may_come_from_format_4() {
     assert!(!is_granted(&upgraded));
 }
 
-/// An issuer copied `site` under format 4, and the operator has added `tier`. The cluster now writes format 7.
+/// An issuer copied `site` under format 4, and the operator has added `tier`. The cluster now writes the newest format.
 fn upgraded_with_issuer() -> Fixture {
     let binding = MqttBinding {
         audience: "mqtt".into(),
@@ -173,7 +170,7 @@ fn upgraded_with_issuer() -> Fixture {
     };
     let credential =
         ExternalCredential { labels: LabelSource::Device, ..binding_credential(&issuer, &binding) };
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new().in_format(4);
     fixture.apply(Command::ChangeIdentity(IdentityChange::PutIssuer(Arc::new(issuer)))).unwrap();
     let device = ClaimedDevice::new("meter", std::iter::once(("site", Some("riga")))).unwrap();
     let applicant =
@@ -181,7 +178,7 @@ fn upgraded_with_issuer() -> Fixture {
     let change = ProvisioningChange::AdmitExternal(Box::new(applicant));
     fixture.apply(Command::ChangeOnboarding(RegistryId::new("r"), change)).unwrap();
     edit(&mut fixture, "tier", Some("gold"));
-    fixture.catalog.enter_format(7);
+    fixture.catalog.enter_format(Catalog::in_newest_format().format);
     fixture
 }
 
@@ -258,7 +255,6 @@ fn a_copy_from_format_4_stays_a_copy_without_its_binding_once_the_device_has_rec
 #[test]
 fn a_kept_copy_stays_a_copy() {
     let mut fixture = with_authenticator(true);
-    fixture.catalog.enter_format(8);
     connect(&mut fixture, Some("riga"), false);
     delete_authenticator(&mut fixture);
     let mut entry = put::device("meter");

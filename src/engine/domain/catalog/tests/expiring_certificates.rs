@@ -121,7 +121,6 @@ fn a_device_counts_until_it_is_renewed_disabled_or_deleted() {
 #[test]
 fn the_count_follows_the_certificate_in_use() {
     let (mut fixture, now) = (Fixture::new(), after(0));
-    fixture.catalog.enter_format(8);
     let [old, new] = [2 * DAY, YEAR].map(|remaining_s| add(&mut fixture, "d1", YEAR, remaining_s));
     assert_eq!(count(&fixture, now), 0, "the device has used neither");
     let uses = [(&old, true, 1), (&old, false, 1), (&new, true, 0), (&new, false, 0), (&old, true, 1)];

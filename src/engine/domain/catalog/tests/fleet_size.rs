@@ -139,9 +139,9 @@ fn a_fleet_expires_in_bounded_ticks() {
     let work = [LARGE, 2 * LARGE].map(|devices| {
         let mut fleet = SleepingFleet::new(devices, QoS::AtLeastOnce);
         let mut format_4 = fleet.clone();
+        format_4.catalog.format = 4;
         format_4.apply(Command::Tick { now: at(EXPIRY_S) });
         assert_eq!(format_4.catalog.all_persistent_sessions().count(), 0, "as in release 0.4.0");
-        fleet.catalog.enter_format(5);
         let most = tick_until_idle(&mut fleet, EXPIRY_S);
         assert_eq!(fleet.catalog.all_persistent_sessions().count(), 0);
         most

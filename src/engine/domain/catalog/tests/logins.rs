@@ -87,7 +87,7 @@ fn a_new_token_replaces_the_token_that_expired_first() {
         command
     };
     let too_many = Some(Rejection::TooMany { limit: Limit::Tokens, max: 3 });
-    let mut fixture = Fixture::empty();
+    let mut fixture = Fixture::empty().in_format(5);
     fixture.catalog.limits.tokens_max = 3;
     for number in [20, 10, 900] {
         fixture.apply(create_at(0, number)).unwrap();

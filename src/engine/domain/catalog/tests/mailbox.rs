@@ -137,10 +137,7 @@ fn send_with(number: u64, key: &str, attempts_max: u32) -> Command {
 #[test]
 fn sent_commands_are_replaced_and_canceled_from_format_4_on() {
     for (has_format_4, status) in [(false, CommandStatus::Waiting), (true, CommandStatus::Canceled)] {
-        let mut fixture = fixture();
-        if has_format_4 {
-            fixture.catalog.enter_format(4);
-        }
+        let mut fixture = fixture().in_format(if has_format_4 { 4 } else { 3 });
         fixture.listen(id(1, 0), "a", QoS::AtLeastOnce);
         (1..=3).for_each(|number| fixture.take(send_with(number, "valve", 0)));
         fixture.take(report(1, 2, MailboxStep::Acknowledged));
@@ -156,7 +153,6 @@ fn sent_commands_are_replaced_and_canceled_from_format_4_on() {
 #[test]
 fn only_a_command_that_was_written_uses_up_an_attempt() {
     let mut fixture = fixture();
-    fixture.catalog.enter_format(4);
     fixture.listen(id(1, 0), "a", QoS::AtLeastOnce);
     (1..=3).for_each(|number| fixture.take(send_with(number, "", 1)));
     fixture.take(report(1, 2, MailboxStep::Skipped(id(1, 0))));

@@ -33,7 +33,6 @@ fn meter(number: u32) -> String {
 /// Devices with persistent sessions and wills on node 1, and a backend on node 2 that reads lifecycle events.
 fn fleet(devices: u32) -> Fixture {
     let mut fixture = keeping();
-    fixture.catalog.enter_format(6);
     for number in 0..devices {
         fixture.done(Change::CreateDevice(device(&meter(number), "r")));
         fixture.done(add_password(&meter(number), "p"));
@@ -48,7 +47,6 @@ fn fleet(devices: u32) -> Fixture {
 /// Clients of the broker `b` with persistent sessions and wills.
 fn crowded_broker(credential: &CredentialReference) -> Fixture {
     let mut fixture = keeping();
-    fixture.catalog.enter_format(6);
     fixture.done(add_certificate("b", 7));
     for number in 0..CROWD {
         let input = fixture.asking(id(1, number), "b", &number.to_string(), 0);
@@ -158,8 +156,7 @@ fn an_eviction_of_300_000_sessions_does_no_more_work_per_entry() {
 
 #[test]
 fn format_5_ends_all_sessions_in_the_entry_of_the_eviction() {
-    let mut fixture = crowded_broker(&by_password());
-    fixture.catalog.format = 5;
+    let mut fixture = crowded_broker(&by_password()).in_format(5);
     fixture.register(1, None);
     assert_eq!(fixture.ended().len(), CROWD as usize);
     fixture.tick(1);
@@ -282,11 +279,7 @@ fn a_client_that_returns_midway_resumes_its_session_only_if_the_partition_has_su
 /// Clients of `b` with empty client IDs, of which every `sharing` have the same will topic, lose their node. The last
 /// client returns before the first tick. Returns the topics of the wills that its CONNECT publishes.
 fn wills_before_a_return(clients: u32, sharing: u32, has_format_7: bool) -> Vec<String> {
-    let mut fixture = keeping();
-    fixture.catalog.enter_format(6);
-    if has_format_7 {
-        fixture.catalog.enter_format(7);
-    }
+    let mut fixture = if has_format_7 { keeping() } else { keeping().in_format(6) };
     let connect = |fixture: &mut Fixture, node, number| {
         let will = will(&format!("status/{}", number / sharing), 0);
         fixture.admit(OpenSession { will, request: None, ..fixture.asking(id(node, number), "b", "", 0) });

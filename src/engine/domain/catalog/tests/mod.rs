@@ -62,9 +62,26 @@ struct Fixture {
     events: Vec<Event>,
 }
 
+impl Catalog {
+    /// An empty catalog with the rules of the newest format that a snapshot can record.
+    pub(crate) fn in_newest_format() -> Self {
+        let mut future = Self::new();
+        future.enter_format(u32::MAX);
+        let loaded = Self::from_records(future.stamp(), future.records()).expect("an empty catalog loads");
+        Self { format: loaded.format, ..future }
+    }
+}
+
 impl Fixture {
     fn empty() -> Self {
-        Self { catalog: Catalog::new(), step: 0, events: Vec::new() }
+        Self { catalog: Catalog::in_newest_format(), step: 0, events: Vec::new() }
+    }
+
+    /// Applies further commands by the rules of an older format, as the replay of an old log does.
+    fn in_format(mut self, format: u32) -> Self {
+        self.catalog.format = 0;
+        self.catalog.enter_format(format);
+        self
     }
 
     /// Registries `r` (devices `d1`, `d2` with the aliases of the topic cases) and `r2` (device `d3`), broker `b`.
@@ -86,6 +103,11 @@ impl Fixture {
         fixture.done(create_broker("b", ""));
         fixture.events.clear();
         fixture
+    }
+
+    /// The next deadline, unless only the expiry of the operation history is left.
+    fn next_due(&self) -> Option<Timestamp> {
+        self.catalog.next_due().filter(|due| Some(*due) != self.catalog.next_history_expiry())
     }
 
     fn now(&self) -> Timestamp {

@@ -16,12 +16,6 @@ use crate::domain::visits;
 
 const DAY_S: u64 = 86_400;
 
-fn fixture() -> Fixture {
-    let mut fixture = Fixture::new();
-    fixture.catalog.enter_format(9);
-    fixture
-}
-
 fn update(attributes: AttributesPatch, disabled: Option<bool>) -> Change {
     Change::UpdateDevice(UpdateDevice { id: DeviceId::new("d1"), attributes, topic_aliases: None, disabled })
 }
@@ -46,7 +40,7 @@ fn reloaded(catalog: &Catalog) -> Catalog {
 
 #[test]
 fn every_update_records_the_device_as_it_was() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     let describe =
         |text: &str| AttributesPatch { description: Some(text.into()), ..AttributesPatch::default() };
     for change in [
@@ -68,7 +62,7 @@ fn every_update_records_the_device_as_it_was() {
 /// Every update kept a copy of its device, so a nightly change of one label filled the memory.
 #[test]
 fn an_update_of_one_label_stays_small_after_a_restart() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     for night in 0..100 {
         fixture.done(relabel("night", night));
     }
@@ -82,7 +76,7 @@ fn an_update_of_one_label_stays_small_after_a_restart() {
 
 #[test]
 fn only_old_plain_updates_without_a_live_key_are_discarded() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     fixture.done(add_password("d2", "p"));
     make(&mut fixture, pruning(with_id("d2", put::device("pruned"))));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d3") });
@@ -114,14 +108,13 @@ fn only_old_plain_updates_without_a_live_key_are_discarded() {
 #[test]
 fn ticks_remove_expired_operations_in_pieces_from_format_9_on() {
     let _tiny = rookery_thresholds::select_on_this_thread(true);
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new().in_format(8);
     let (start, count) = (fixture.now(), fixture.catalog.operation_count());
     let day = |number: u64| start.plus_seconds(number * DAY_S);
     let tick = |fixture: &mut Fixture, number| {
         fixture.apply(Command::Tick { now: day(number) }).unwrap();
         fixture.catalog.operation_count()
     };
-    fixture.catalog.enter_format(8);
     assert_eq!((tick(&mut fixture, 31), fixture.catalog.next_due()), (count, None));
 
     fixture.catalog.enter_format(9);
@@ -135,7 +128,7 @@ fn ticks_remove_expired_operations_in_pieces_from_format_9_on() {
 
 #[test]
 fn the_memory_breakdown_follows_the_tables_without_visiting_them() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     let before = fixture.catalog.memory_breakdown();
     make(&mut fixture, with_id("dx", put::device("x")));
     fixture.done(add_certificate("dx", 1));

@@ -48,7 +48,7 @@ fn a_client_resumes_its_session_before_or_after_the_first_tick() {
             fixture.tick(1000);
         }
         assert_eq!(fixture.resume(id(1, 2), "d1", "c", 1001), session);
-        assert_eq!(fixture.catalog.next_due(), None);
+        assert_eq!(fixture.next_due(), None);
         fixture.leave(id(1, 2), 1002, false);
         assert_eq!(fixture.catalog.next_due(), Some(at(1002 + EXPIRY_S)));
     }

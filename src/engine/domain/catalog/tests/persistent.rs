@@ -110,7 +110,7 @@ fn a_client_gets_its_subscriptions_back_on_any_node() {
     assert_eq!(fixture.resume(id(2, 1), "d1", "c", 6), session);
     let state = fixture.catalog.persistence(session).unwrap();
     assert!(state.attached > first && state.connection == Some(id(2, 1)) && state.left_at.is_none());
-    assert_eq!((fixture.subscriptions(session).len(), fixture.catalog.next_due()), (2, None));
+    assert_eq!((fixture.subscriptions(session).len(), fixture.next_due()), (2, None));
     assert_ne!(fixture.resume(id(2, 2), "d1", "other", 6), session);
     assert_ne!(fixture.resume(id(2, 3), "d2", "c", 6), session);
 }
@@ -219,7 +219,7 @@ fn the_expiry_is_the_last_that_was_asked_for_within_the_setting() {
             reason: None,
         };
         fixture.apply(Command::CloseSession(close)).unwrap();
-        assert_eq!((fixture.catalog.next_due(), fixture.lasts(session)), (due, due.is_some()));
+        assert_eq!((fixture.next_due(), fixture.lasts(session)), (due, due.is_some()));
     }
     let session = fixture.resume(id(1, 1), "d1", "c", 0);
     assert_eq!(fixture.admit(with_request(fixture.asking(id(1, 2), "d1", "c", 0), false, 0)), Some(session));
@@ -285,7 +285,7 @@ fn deleting_a_session_or_its_entity_ends_it_with_its_connection() {
     ));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
     assert_eq!(fixture.ended(), [(id(1, 1), CloseCause::Deleted), (id(1, 2), CloseCause::Revoked)]);
-    assert_eq!((fixture.catalog.all_persistent_sessions().count(), fixture.catalog.next_due()), (0, None));
+    assert_eq!((fixture.catalog.all_persistent_sessions().count(), fixture.next_due()), (0, None));
 }
 
 #[test]
@@ -339,8 +339,8 @@ fn a_client_of_a_full_broker_may_take_its_own_session_over() {
 }
 
 #[test]
-fn one_tick_handles_a_bounded_number_of_sessions() {
-    let mut fixture = keeping();
+fn one_tick_handles_a_bounded_number_of_sessions_in_format_5() {
+    let mut fixture = keeping().in_format(5);
     for number in 0..10_001 {
         let command = Command::OpenSession(fixture.asking(id(1, number), "b", &number.to_string(), 0));
         fixture.step += 1;

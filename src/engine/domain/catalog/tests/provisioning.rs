@@ -272,7 +272,6 @@ fn a_certificate_that_was_deleted_before_the_ca_was_added_is_not_a_renewal() {
 #[test]
 fn a_certificate_that_was_pruned_before_the_ca_was_added_is_not_a_renewal() {
     let mut fixture = migrated_fleet();
-    fixture.catalog.enter_format(7);
     fixture.done(add_certificate("d1", 7));
     let mut listed = with_id("d1", put::device("pump"));
     listed.credentials.certificates = vec![certificate(5)];

@@ -8,12 +8,6 @@ use crate::domain::catalog::{
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
-fn fixture() -> Fixture {
-    let mut fixture = Fixture::new();
-    fixture.catalog.enter_format(7);
-    fixture
-}
-
 /// A device of registry `r`, identified by name, with a certificate and the password `p`.
 fn pump(name: &str, number: u8) -> Put {
     let mut put = put::device(name);
@@ -68,7 +62,7 @@ fn revived(fixture: &Fixture, put: &Put) -> Vec<Revived> {
 /// `apply` brought a stolen device back and reported only that it was created.
 #[test]
 fn a_deleted_device_is_found_by_id_or_name_until_its_deletion_expires() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     make(&mut fixture, with_id("dx", pump("x", 1)));
     assert!(fixture.catalog.operations.removals.is_empty(), "a fleet without deletions needs no memory");
     // The operation that created the device expires first.
@@ -96,7 +90,7 @@ fn a_deleted_device_is_found_by_id_or_name_until_its_deletion_expires() {
 
 #[test]
 fn a_device_that_is_back_or_was_renamed_is_not_reported() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     make(&mut fixture, with_id("dx", pump("x", 1)));
     fixture.done(delete("dx"));
     make(&mut fixture, with_id("dx", pump("x", 1)));
@@ -107,7 +101,7 @@ fn a_device_that_is_back_or_was_renamed_is_not_reported() {
 
 #[test]
 fn a_recreated_registry_has_the_deletions_of_its_name_but_not_of_another_folder() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     fixture.done(create_registry("r3", "plant"));
     make(&mut fixture, in_registry("r3", with_id("dx", pump("x", 1))));
     fixture.done(delete("dx"));
@@ -130,7 +124,7 @@ fn deleted_credentials_are_found_for_every_kind_of_owner_and_format() {
         PutEntity::Registry { folder_id, disabled: None, log_options: None, rules: None, authorities: None };
     for (id, entity) in [("d1", put::device("x").entity), ("r", registry), ("b", broker.clone())] {
         let put = with_id(id, Put { entity, ..pump("x", 1) });
-        for mut fixture in [fixture(), Fixture::new()] {
+        for mut fixture in [Fixture::new(), Fixture::new().in_format(6)] {
             fixture.done(add_certificate(id, 1));
             fixture.done(add_password(id, "p"));
             fixture.done(delete_certificate(id, 1));
@@ -140,7 +134,7 @@ fn deleted_credentials_are_found_for_every_kind_of_owner_and_format() {
             assert_eq!(generated.revived.len(), 1, "a generated password is new");
         }
     }
-    let (mut fixture, put) = (fixture(), with_id("b", Put { entity: broker, ..pump("x", 1) }));
+    let (mut fixture, put) = (Fixture::new(), with_id("b", Put { entity: broker, ..pump("x", 1) }));
     make(&mut fixture, put.clone());
     fixture.done(Change::DeleteBroker { id: BrokerId::new("b") });
     assert_eq!(revived(&fixture, &put), both_credentials());
@@ -148,7 +142,7 @@ fn deleted_credentials_are_found_for_every_kind_of_owner_and_format() {
 
 #[test]
 fn an_earlier_format_stores_no_removal_and_finds_a_device_by_id() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new().in_format(6);
     assert_eq!(fixture.done(delete("d1")).response.removal(), None);
     assert_eq!(revived(&fixture, &with_id("d1", pump("x", 1))), [Revived::Device]);
     assert_eq!(revived(&fixture, &in_registry("r2", with_id("d1", pump("x", 1)))), []);
@@ -156,7 +150,7 @@ fn an_earlier_format_stores_no_removal_and_finds_a_device_by_id() {
 
 #[test]
 fn a_pruned_password_is_reported_only_with_the_same_hash() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     make(&mut fixture, pump("x", 1));
     make(&mut fixture, pruning(put::device("x")));
     assert_eq!(revived(&fixture, &pump("x", 1)), both_credentials());
@@ -167,7 +161,7 @@ fn a_pruned_password_is_reported_only_with_the_same_hash() {
 
 #[test]
 fn a_revoked_certificate_is_listed_unless_it_is_registered_or_moving() {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new();
     fixture.apply(add_authority("r")).expect("a first CA");
     let put = with_id("d1", pump("x", 1));
     make(&mut fixture, put.clone());
@@ -193,7 +187,7 @@ fn expire_history(fixture: &mut Fixture) {
 /// Deletes a registry with a CA, and creates it again in `folder` once the history has expired. Certificate 1 belonged
 /// to a device that was deleted long before, 2 was deleted explicitly, and 3 and 4 were in use until the end.
 fn rebuilt_registry(format: u32, folder: &str) -> Fixture {
-    let mut fixture = fixture();
+    let mut fixture = Fixture::new().in_format(7);
     fixture.apply(add_authority("r")).expect("a first CA");
     fixture.done(add_certificate("d1", 1));
     fixture.done(delete("d1"));

@@ -66,7 +66,6 @@ impl Fixture {
     /// Registry `r` also has the devices `e0` to `e9`, and the rollout `a`.
     fn with_rollout(spec: RolloutSpec) -> Self {
         let mut fixture = Self::new();
-        fixture.catalog.enter_format(4);
         for number in 0..10 {
             fixture.done(Change::CreateDevice(device(&format!("e{number}"), "r")));
         }
@@ -183,8 +182,8 @@ fn a_full_mailbox_fails_one_device_and_a_shared_quota_pauses() {
 }
 
 #[test]
-fn the_quota_forgets_finished_rollouts_first_and_leaves_a_fair_share() {
-    let mut fixture = Fixture::with_rollout(patch_spec("100%"));
+fn the_quota_archives_finished_rollouts_first_and_leaves_a_fair_share() {
+    let mut fixture = Fixture::with_rollout(command_spec("100%"));
     fixture
         .apply(Command::SetLimits(CatalogLimits { rollout_records_max: 10, ..CatalogLimits::default() }))
         .unwrap();
@@ -193,7 +192,8 @@ fn the_quota_forgets_finished_rollouts_first_and_leaves_a_fair_share() {
     fixture.act("old", RolloutAction::Cancel).unwrap();
     let rollout = fixture.steps((0..10).map(|number| skip(&format!("e{number}"))).collect::<Vec<_>>());
     assert_eq!((rollout.state, rollout.records.count()), (RolloutState::PausedForQuota, 9));
-    assert_eq!(fixture.rollout_names(), ["a"]);
+    assert_eq!(fixture.rollout_names(), ["a", "old"]);
+    assert_eq!(fixture.catalog.rollout_record_count(), 9, "the archived rollout has no records");
 
     fixture.apply(create(new_rollout("r2", "small", patch_spec("100%")))).unwrap();
     fixture.apply(change("r2", "small", RolloutAction::Steps { id: 1, steps: vec![skip("d3")] })).unwrap();
@@ -222,7 +222,10 @@ fn names_are_unique_and_the_number_of_rollouts_is_limited() {
         fixture.apply(create(new(&name))).unwrap();
         fixture.apply(change("r", &name, RolloutAction::Cancel)).unwrap();
     }
-    assert_eq!(fixture.rollout_names()[..3], ["a", "retry", "f1"]);
+    assert_eq!(fixture.rollout_names()[..3], ["a", "retry", "f0"]);
+    let all = fixture.catalog.rollouts.of(&RegistryId::new("r"));
+    let archived = all.iter().filter(|it| it.records.is_archived()).map(|it| it.name.as_str());
+    assert_eq!(archived.collect::<Vec<_>>(), ["f0"]);
 
     let results: Vec<_> =
         (0..20).map(|number| fixture.apply(create(new(&format!("u{number}")))).err()).collect();
@@ -235,12 +238,6 @@ fn bulk_command(key: &str) -> RolloutSpec {
 }
 
 impl Fixture {
-    fn with_format_6(spec: RolloutSpec) -> Self {
-        let mut fixture = Self::with_rollout(spec);
-        fixture.catalog.enter_format(6);
-        fixture
-    }
-
     /// Creates a rollout, gives it one record, and cancels it.
     fn run_through(&mut self, rollout: Rollout) {
         let name = rollout.name.clone();
@@ -263,7 +260,8 @@ fn a_success_can_still_fail_until_the_last_wave_opens() {
         to: RolloutStatus::Reported,
     };
     let mut fixture =
-        Fixture::with_rollout(RolloutSpec { failed_when: "x".to_owned(), ..patch_spec("2 pause 100%") });
+        Fixture::with_rollout(RolloutSpec { failed_when: "x".to_owned(), ..patch_spec("2 pause 100%") })
+            .in_format(5);
     let advance = || RolloutStep::Advance { wave: 0 };
     fixture.steps(["e0", "e1"].map(patch));
     fixture.steps(["e0", "e1"].map(|it| finish(it, RolloutStatus::Succeeded)));
@@ -279,7 +277,7 @@ fn a_success_can_still_fail_until_the_last_wave_opens() {
 #[test]
 fn a_device_that_reuses_an_id_is_pending_again() {
     // It stayed `succeeded`, without a config.
-    let mut fixture = Fixture::with_format_6(patch_spec("100%"));
+    let mut fixture = Fixture::with_rollout(patch_spec("100%"));
     fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
     fixture.done(Change::DeleteDevice { id: DeviceId::new("e0") });
     fixture.done(Change::CreateDevice(device("e0", "r")));
@@ -291,7 +289,7 @@ fn a_device_that_reuses_an_id_is_pending_again() {
 #[test]
 fn bulk_changes_neither_use_up_the_limit_nor_push_out_named_rollouts() {
     // Twenty open bulk commands blocked every rollout, and a hundred finished ones erased the history.
-    let mut fixture = Fixture::with_format_6(command_spec("100%"));
+    let mut fixture = Fixture::with_rollout(command_spec("100%"));
     fixture.run_through(new_rollout("r", "firmware", patch_spec("100%")));
     for number in 0..25 {
         fixture.apply(create(new_rollout("r", &format!("open{number}"), bulk_command("")))).unwrap();
@@ -306,7 +304,7 @@ fn bulk_changes_neither_use_up_the_limit_nor_push_out_named_rollouts() {
 #[test]
 fn an_archived_rollout_does_not_run_again() {
     // The name of a discarded rollout was free, so repeating its file downgraded the fleet.
-    let mut fixture = Fixture::with_format_6(command_spec("100%"));
+    let mut fixture = Fixture::with_rollout(command_spec("100%"));
     let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
     (0..101).for_each(|number| fixture.run_through(new(&format!("v{number}"))));
     let again = fixture.act("v0", RolloutAction::Create(Box::new(new("v0")))).unwrap();
@@ -324,7 +322,7 @@ fn an_archived_rollout_does_not_run_again() {
 #[test]
 fn a_patch_keeps_its_records_while_an_older_patch_could_undo_it() {
     // Without the records, the older rollout set devices back.
-    let mut fixture = Fixture::with_format_6(patch_spec("100%"));
+    let mut fixture = Fixture::with_rollout(patch_spec("100%"));
     let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
     fixture.run_through(new("fix"));
     for number in 0..101 {
@@ -341,7 +339,7 @@ fn a_patch_keeps_its_records_while_an_older_patch_could_undo_it() {
 
 #[test]
 fn a_bulk_command_is_canceled_in_pieces() {
-    let mut fixture = Fixture::with_format_6(bulk_command(""));
+    let mut fixture = Fixture::with_rollout(bulk_command(""));
     let devices: Vec<_> = (0..300).map(|number| format!("m{number:03}")).collect();
     for id in &devices {
         fixture.done(Change::CreateDevice(device(id, "r")));
@@ -358,8 +356,7 @@ fn a_bulk_command_is_canceled_in_pieces() {
 #[test]
 fn a_started_device_keeps_its_place_in_the_wave_from_format_8_on() {
     for format in [7, 8] {
-        let mut fixture = Fixture::with_rollout(patch_spec("3 100%"));
-        fixture.catalog.enter_format(format);
+        let mut fixture = Fixture::with_rollout(patch_spec("3 100%")).in_format(format);
         fixture.steps(["e0", "e1", "e2"].map(patch));
         let overridden = DeviceStart::Overridden { by: "fix".into(), is_whole: true };
         fixture.steps([
@@ -381,7 +378,6 @@ fn a_wave_needs_approval_if_all_its_devices_were_removed() {
     let after_first_wave = |second: RolloutStatus| {
         // Of ten devices, 10% add none to the first wave.
         let mut fixture = Fixture::with_rollout(patch_spec("2 10% 100%"));
-        fixture.catalog.enter_format(8);
         fixture.steps([patch("e0"), patch("e1"), finish("e0", RolloutStatus::Removed), finish("e1", second)]);
         (fixture.steps([RolloutStep::Advance { wave: 0 }]), fixture)
     };

@@ -238,7 +238,7 @@ fn operations_are_listed_under_their_entity_also_after_its_deletion() {
     let page = fixture.catalog.operations_of(&owner("d1"), &PageRequest::first(10));
     let descriptions: Vec<_> = page.items.iter().map(|operation| operation.metadata.description()).collect();
     assert_eq!(descriptions, ["Create device", "Add password", "Delete device"]);
-    assert_eq!(page.items[2].response, OperationResponse::Empty);
+    assert!(matches!(page.items[2].response, OperationResponse::Removal(_)));
     assert_eq!(page.items[2].created_by, "tester");
     assert!(fixture.catalog.operation(&page.items[0].id).is_some());
 }

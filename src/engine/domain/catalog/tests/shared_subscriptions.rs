@@ -127,7 +127,7 @@ fn a_stored_message_that_is_repeated_with_qos_2_replaces_no_newer_one() {
 /// Workers that use a new client ID at each start must not fill a shared subscription with offline members.
 #[test]
 fn a_full_group_displaces_an_offline_member_from_format_4_on() {
-    let mut fixture = keeping();
+    let mut fixture = keeping().in_format(3);
     let former = [0, 1, 2].map(|index| {
         let session = fixture.resume(id(2, index), "r", &index.to_string(), 0);
         fixture.join(id(2, index));

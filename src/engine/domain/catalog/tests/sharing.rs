@@ -16,7 +16,7 @@ use crate::mqtt::qos::QoS;
 const LIMIT: u64 = 100_000;
 
 /// One registry for each name, with the device `d-NAME`. The first letter of a name is its folder.
-fn format_3_teams(names: &[&str]) -> Fixture {
+fn teams(names: &[&str]) -> Fixture {
     let mut fixture = Fixture::empty();
     let limits =
         CatalogLimits { permanent_bytes_max: LIMIT, command_bytes_max: LIMIT, ..CatalogLimits::default() };
@@ -29,12 +29,6 @@ fn format_3_teams(names: &[&str]) -> Fixture {
         }));
         fixture.done(Change::CreateDevice(device(&format!("d-{name}"), name)));
     }
-    fixture
-}
-
-fn teams(names: &[&str]) -> Fixture {
-    let mut fixture = format_3_teams(names);
-    fixture.catalog.enter_format(4);
     fixture
 }
 
@@ -73,7 +67,7 @@ fn assert_indices_are_exact(Fixture { catalog, .. }: &Fixture) {
 #[test]
 fn the_only_registry_gets_the_whole_limit_and_so_does_any_in_format_3() {
     assert_eq!(fill(&mut teams(&["a1"]), "a1"), 100);
-    assert_eq!(fill(&mut format_3_teams(&["a1", "b1"]), "a1"), 100);
+    assert_eq!(fill(&mut teams(&["a1", "b1"]).in_format(3), "a1"), 100);
 }
 
 #[test]
@@ -82,7 +76,7 @@ fn the_largest_user_is_refused_first_and_can_still_replace_its_messages() {
     assert_eq!(fill(&mut fixture, "a1"), 88);
     assert_eq!(fill(&mut fixture, "b1"), 10);
     let refused = Err(Rejection::TooMany { limit: Limit::FairShare(StoredBytes), max: LIMIT });
-    assert_eq!(store(&mut fixture, "a1", 0, 1001), refused);
+    assert_eq!(store(&mut fixture, "a1", 0, 2025), refused);
     assert_eq!(store(&mut fixture, "a1", 0, 1000), Ok(()));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d-a1") });
     assert_eq!(fill(&mut fixture, "b1"), 88);
@@ -92,7 +86,7 @@ fn the_largest_user_is_refused_first_and_can_still_replace_its_messages() {
 /// A state that grew by one byte was refused, and then acknowledged and dropped, although the quota had room.
 #[test]
 fn from_format_5_on_a_small_update_is_exempt_from_the_fair_share_but_not_from_quotas() {
-    let mut fixture = teams(&["a1", "b1"]);
+    let mut fixture = teams(&["a1", "b1"]).in_format(4);
     store(&mut fixture, "a1", 1000, 40_000).unwrap();
     assert_eq!(fill(&mut fixture, "a1"), 48);
     let refused = |limit, max| Err(Rejection::TooMany { limit, max });

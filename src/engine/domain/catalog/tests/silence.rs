@@ -31,8 +31,7 @@ struct Plant {
 
 impl Plant {
     fn new(setting: &str) -> Self {
-        let mut fixture = fixture();
-        fixture.catalog.enter_format(7);
+        let fixture = fixture();
         let mut plant =
             Self { fixture, elapsed_s: 0, step_s: 0, has_previous_round: false, seen: Vec::new() };
         plant.set(setting);

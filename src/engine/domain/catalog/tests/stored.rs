@@ -118,7 +118,10 @@ fn the_topic_limit_holds_while_an_entity_grows_and_shrinks() {
 
 #[test]
 fn the_bytes_of_all_stored_messages_are_limited() {
-    let mut fixture = Fixture::new();
+    // The only registry may use the whole limit.
+    let mut fixture = Fixture::empty();
+    fixture.done(super::create_registry("r", ""));
+    fixture.done(Change::CreateDevice(device("d1", "r")));
     let limits = CatalogLimits { permanent_bytes_max: 300, ..CatalogLimits::default() };
     fixture.apply(Command::SetLimits(limits)).expect("allowed");
     fixture.set_permanent("$devices/d1/state", "s").expect("146 bytes");
@@ -131,7 +134,7 @@ fn the_bytes_of_all_stored_messages_are_limited() {
 #[test]
 fn a_lowered_limit_blocks_only_growth_from_format_4_on() {
     // Devices must be able to update their state while the total exceeds the limit.
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new().in_format(3);
     fixture.set_permanent("$devices/d1/state", "old").expect("allowed");
     let limits = CatalogLimits { permanent_bytes_max: 100, ..CatalogLimits::default() };
     fixture.apply(Command::SetLimits(limits)).expect("allowed");

@@ -137,7 +137,7 @@ fn a_client_that_returns_before_the_tick_publishes_the_will_of_its_lost_node() {
     fixture.clean_with_will(id(1, 1), "b", will("status", 0));
     fixture.register(1, None);
     fixture.clean_with_will(id(2, 1), "b", None);
-    assert_eq!((fixture.fates(), fixture.catalog.next_due()), (vec!["published"], None));
+    assert_eq!((fixture.fates(), fixture.next_due()), (vec!["published"], None));
 }
 
 #[test]
