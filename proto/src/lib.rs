@@ -6,7 +6,6 @@
 //! crate knows nothing of the product.
 
 pub mod http2;
-mod new_fields;
 mod redact;
 mod server;
 mod services;

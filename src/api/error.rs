@@ -167,7 +167,6 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::NotWaiting { .. }
         | Rejection::RolloutArchived { .. }
         | Rejection::RolloutFinished { .. }
-        | Rejection::BulkCommandNotPausable { .. }
         | Rejection::FailuresNotAccepted { .. }
         | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,

@@ -180,28 +180,16 @@ pub async fn ask_all<T>(
     answers
 }
 
-/// Status code names, for older nodes that do not use the numeric `refused_code`.
-const NAMES: [(&str, Code); 3] = [
-    ("NOT_FOUND", Code::NotFound),
-    ("INVALID_ARGUMENT", Code::InvalidArgument),
-    ("UNAVAILABLE", Code::Unavailable),
-];
-
-/// Encodes an error response in a form that every release understands.
+/// Encodes an error response. The receiver skips the text up to the first colon.
 pub fn refusal(status: &Status) -> Answer {
-    let name = NAMES.iter().find(|(_, code)| *code == status.code()).map_or("INTERNAL", |(name, _)| name);
-    let text = format!("{name}: {}", status.message());
+    let text = format!("{:?}: {}", status.code(), status.message());
     Answer { answer: Some(answer::Answer::Refused(text)), refused_code: status.code().into() }
 }
 
 fn status_of(code: i32, text: &str) -> Status {
-    let (name, reason) = text.split_once(": ").unwrap_or_default();
     match Code::from_i32(code) {
-        Code::Ok => match NAMES.iter().find(|(known, _)| *known == name) {
-            Some((_, code)) => Status::new(*code, reason),
-            None => Status::internal(text),
-        },
-        code => Status::new(code, reason),
+        Code::Ok => Status::internal(text),
+        code => Status::new(code, text.split_once(": ").map_or(text, |(_, reason)| reason)),
     }
 }
 
@@ -255,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_errors_decode_from_the_code_or_the_legacy_prefix() {
+    fn node_errors_keep_their_code_and_text() {
         for status in
             [Status::not_found("session_id: gone"), Status::unavailable("busy"), Status::aborted("new")]
         {
@@ -266,11 +254,6 @@ mod tests {
             let decoded = status_of(refused_code, &text);
             assert_eq!((decoded.code(), decoded.message()), (status.code(), status.message()));
         }
-        let older = status_of(0, "NOT_FOUND: session_id: there is no session \"x\"");
-        assert_eq!(
-            (older.code(), older.message()),
-            (Code::NotFound, "session_id: there is no session \"x\"")
-        );
         assert_eq!(status_of(0, "what: is this").code(), Code::Internal);
     }
 }

@@ -382,7 +382,7 @@ fn answer_questions(
             Arc::clone(environment),
             config.node.memory_bytes_max,
         )),
-        time: Arc::new(TimeSync::new(Arc::clone(store), &config.node.data_dir, release.formats.newest())),
+        time: Arc::new(TimeSync::new(Arc::clone(store), &config.node.data_dir)),
         drain: Arc::clone(drain),
         rebalancer: Arc::new(rebalancer),
         anonymous: config.security.anonymous.clone().map(Arc::new),

@@ -25,7 +25,6 @@ const STEP_BACK_WAIT: Duration = Duration::from_secs(30);
 /// The state of one node. Expiry is held back from the start (`StoreOptions::waits_for_time`).
 pub struct PauseRecorder {
     store: Arc<Store>,
-    newest_format: u32,
     /// When this node last served, with all pauses before that time recorded.
     served_at: Timestamp,
     /// Whether the node has yet to check for downtime.
@@ -37,8 +36,8 @@ pub struct PauseRecorder {
 
 impl PauseRecorder {
     /// `served_at` is the time that the node's previous run has saved.
-    pub fn new(store: Arc<Store>, newest_format: u32, served_at: Timestamp) -> Self {
-        Self { store, newest_format, served_at, is_resuming: true, unrecorded: None, behind_since: None }
+    pub fn new(store: Arc<Store>, served_at: Timestamp) -> Self {
+        Self { store, served_at, is_resuming: true, unrecorded: None, behind_since: None }
     }
 
     /// When this node last served.
@@ -123,7 +122,7 @@ impl PauseRecorder {
     /// Returns whether nothing is left to record.
     async fn record(&mut self) -> bool {
         if let Some(pause) = self.unrecorded
-            && self.store.catalog().change_pauses(PauseChange::Add(pause), self.newest_format).await
+            && self.store.catalog().change_pauses(PauseChange::Add(pause)).await
         {
             self.unrecorded = None;
         }
@@ -142,9 +141,7 @@ impl PauseRecorder {
         };
         if self.behind_since.get_or_insert_with(clock::monotonic).elapsed() >= STEP_BACK_WAIT {
             self.behind_since = None;
-            catalog
-                .change_pauses(PauseChange::Remove(ExpiryPause { from: now, to: end }), self.newest_format)
-                .await;
+            catalog.change_pauses(PauseChange::Remove(ExpiryPause { from: now, to: end })).await;
         }
     }
 }

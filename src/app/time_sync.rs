@@ -47,7 +47,6 @@ pub struct TimeSync {
     store: Arc<Store>,
     data_dir: PathBuf,
     saved_ns: i64,
-    newest_format: u32,
     /// See [`PauseRecorder::served_at`].
     served_ns: AtomicI64,
     are_listeners_open: AtomicBool,
@@ -56,14 +55,13 @@ pub struct TimeSync {
 }
 
 impl TimeSync {
-    /// Loads the last saved cluster time. `newest_format` is the newest data format that the node may write.
-    pub fn new(store: Arc<Store>, data_dir: &Path, newest_format: u32) -> Self {
+    /// Loads the last saved cluster time.
+    pub fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         let saved_ns = SavedClock::read(data_dir).map_or(0, |saved| saved.cluster_ns);
         Self {
             store,
             data_dir: data_dir.to_owned(),
             saved_ns,
-            newest_format,
             served_ns: AtomicI64::new(saved_ns),
             are_listeners_open: AtomicBool::new(false),
             has_polled: watch::Sender::new(false),
@@ -105,7 +103,7 @@ impl TimeSync {
     /// Learns the cluster time, lets the node serve, and keeps correcting the time for as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         let mut time = ClusterTime::default();
-        let mut pauses = PauseRecorder::new(Arc::clone(&self.store), self.newest_format, date(self.saved_ns));
+        let mut pauses = PauseRecorder::new(Arc::clone(&self.store), date(self.saved_ns));
         let mut was_off = false;
         loop {
             let poll = self.poll().await;

@@ -36,8 +36,8 @@ pub fn read(path: &Path) -> Result<String, CliError> {
     Ok(found.text.into_owned())
 }
 
-/// As [`read`], for a client's certificate. Moves the leaf of a chain to the front, because an older server registers
-/// the first certificate.
+/// As [`read`], for a client's certificate. Moves the leaf of a chain to the front, and warns if the file seems to
+/// start with the wrong certificate.
 ///
 /// # Errors
 /// As [`read`]. Other problems are left to the server.

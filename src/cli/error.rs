@@ -119,11 +119,6 @@ impl CliError {
         Self::Stream { stream: "standard output", error }
     }
 
-    /// Whether the server refused this field of the request.
-    pub fn is_about(&self, field: &str) -> bool {
-        matches!(self, Self::Refused { fields, .. } if fields.iter().any(|violated| violated == field))
-    }
-
     /// Advice on how to fix the error, if there is any.
     pub fn hint(&self) -> Option<&'static str> {
         match self {

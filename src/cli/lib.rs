@@ -473,6 +473,8 @@ fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
     client.unchecked_data_dir = arguments.data_dir.clone().filter(|_| !cli.changes_nothing);
     if !matches!(cli.command, CliCommand::Node(_) | CliCommand::Cluster(_) | CliCommand::Backup(_)) {
         client.check_empty_folder()?;
+        // The exempt commands are those that an operator needs to upgrade an old cluster.
+        client.checks_format = !cli.changes_nothing;
     }
     cli.warnings.iter().for_each(|warning| output::note(warning));
     if cli.is_read_only {

@@ -3,8 +3,6 @@
 use rookery_engine::domain::amount::time_text;
 use rookery_engine::domain::catalog::SpaceSetting;
 use rookery_engine::domain::silent_after::NEVER;
-use rookery_engine::store::Feature;
-use rookery_engine::store::features::FORMAT_6;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 /// `None` leaves a setting unchanged.
@@ -52,13 +50,6 @@ impl RegistrySettings {
             ),
         ];
         rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()
-    }
-
-    /// The newest feature that the settings need. Features before format 6 are omitted and have their own checks,
-    /// because only servers from release 0.6 on report their data format.
-    pub fn newest_feature(&self) -> Option<Feature> {
-        let features = self.enabled().into_iter().map(|(setting, _)| Feature::of_setting(setting));
-        features.filter(|feature| feature.format >= FORMAT_6).max_by_key(|feature| feature.format)
     }
 }
 

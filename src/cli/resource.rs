@@ -8,7 +8,7 @@ use super::arguments::target::Reference;
 use super::client::Client;
 use super::client::affected::title;
 use super::error::CliError;
-use super::name_scope::{LookupScope, choose, is_generated_id};
+use super::name_scope::{LookupScope, choose};
 use super::output::remark;
 use super::output::value::{Spelling, Value};
 
@@ -108,15 +108,6 @@ impl ResourceKind {
             known => known,
         }
     }
-
-    fn to_match(&self, resource: &DynamicMessage, folder_id: String) -> Result<ResourceMatch, CliError> {
-        Ok(ResourceMatch {
-            kind: self.word.to_owned(),
-            id: id_in(resource)?,
-            name: text_of(resource, "name")?,
-            folder_id,
-        })
-    }
 }
 
 impl Client {
@@ -157,9 +148,9 @@ impl Client {
         if !self.guard.resolved.contains_key(id) {
             // A stale read could miss a resource that the change then finds.
             let stale = self.set_stale(false);
-            let found = Box::pin(match_by_id(self, kinds, id)).await;
+            let found = self.matching_resources(id).await;
             self.set_stale(stale);
-            let found = self.guard.best_effort(found)?;
+            let found = self.guard.best_effort(found)?.into_iter().find(|found| found.id == id);
             self.guard.remember(found.as_slice());
         }
         Ok(self
@@ -186,10 +177,7 @@ pub async fn lookup(
         confines_names: client.guards_folder() && !client.has_empty_folder(),
         search: client.name_search,
     };
-    let mut matches = match client.matching_resources(reference.text()).await? {
-        Some(matches) => matches,
-        None => Box::pin(matches_by_listing(client, kinds, &scope, reference)).await?,
-    };
+    let mut matches = client.matching_resources(reference.text()).await?;
     matches.retain(|found| kinds.iter().any(|kind| kind.word == found.kind));
     let matches = scope.narrow(noun_of(kinds), reference, &matches)?;
     client.guard.remember(&matches);
@@ -212,68 +200,6 @@ fn noun_of(kinds: &[&ResourceKind]) -> &'static str {
         [_, _] => "registry or broker",
         _ => "registry, device or broker",
     }
-}
-
-/// The readable resource with this ID, in any folder. On a server before 0.5.0, only these kinds are found.
-async fn match_by_id(
-    client: &mut Client,
-    kinds: &[&ResourceKind],
-    id: &str,
-) -> Result<Option<ResourceMatch>, CliError> {
-    if let Some(matches) = client.matching_resources(id).await? {
-        return Ok(matches.into_iter().find(|found| found.id == id));
-    }
-    for kind in kinds {
-        let Some(resource) = kind.get(client, id).await? else { continue };
-        let registry = match text_of(&resource, "registry_id")?.as_str() {
-            "" => None,
-            id => REGISTRY.get(client, id).await?,
-        };
-        let folder = text_of(registry.as_ref().unwrap_or(&resource), "folder_id")?;
-        return kind.to_match(&resource, folder).map(Some);
-    }
-    Ok(None)
-}
-
-/// For servers before 0.5.0: finds the resource with this ID, and those with this name in the selected folder.
-async fn matches_by_listing(
-    client: &mut Client,
-    kinds: &[&ResourceKind],
-    scope: &LookupScope,
-    reference: &Reference,
-) -> Result<Vec<ResourceMatch>, CliError> {
-    let (text, mut matches) = (reference.text(), Vec::new());
-    if let Some(found) = match_by_id(client, kinds, text).await? {
-        let is_decisive =
-            scope.selected.contains(&found.folder_id) || (is_generated_id(text) && !scope.is_explicit);
-        matches.push(found);
-        if is_decisive && !matches!(reference, Reference::Name(_)) {
-            return Ok(matches);
-        }
-    }
-    for folder in &scope.selected {
-        for kind in kinds {
-            let mut pages = Pages::new(kind, "List", kind.list_field, json!({ "folder_id": folder }));
-            loop {
-                let page = match pages.next(client, kind.page_size_max).await {
-                    // An ID is usable without a role in the selected folder.
-                    Err(CliError::Refused { code: tonic::Code::PermissionDenied, .. })
-                        if !matches.is_empty() =>
-                    {
-                        None
-                    }
-                    outcome => outcome?,
-                };
-                let Some(page) = page else { break };
-                for resource in page {
-                    if text_of(&resource, "name")? == text && id_in(&resource)? != text {
-                        matches.push(kind.to_match(&resource, folder.clone())?);
-                    }
-                }
-            }
-        }
-    }
-    Ok(matches)
 }
 
 /// Gives the ID if a command failed because a flag such as `--device-id` was given a name. Resolving the name instead

@@ -15,9 +15,6 @@ export let mqttsPort = 8883;
 /** The answering node's `cluster.display_name`, if any. */
 export let clusterName = '';
 
-/** Whether all nodes run release 0.10.0 or later. An older node rejects the search parameters of that release. */
-export let hasSearchOptions = false;
-
 /** The global role, and the role in one folder. Without `folderId`, the roles in all folders. */
 function rolesOf({ role, grants }, folderId) {
   const applicable = grants.filter((grant) => !folderId || grant.folderId === folderId);
@@ -26,12 +23,12 @@ function rolesOf({ role, grants }, folderId) {
 
 /** Takes a token if the server knows it and it may read. */
 export async function signIn(secret) {
-  const { token, mqttsPort: port, clusterName: name = '', dataFormat } = await callerOf(secret);
+  const { token, mqttsPort: port, clusterName: name = '' } = await callerOf(secret);
   if (!rolesOf(token).some((role) => ORDER.includes(role)))
     throw new ApiError(400, { message: t('sign_in.no_reader') });
   caller = token;
   mqttsPort = port || mqttsPort;
-  [clusterName, hasSearchOptions] = [name, dataFormat >= 10];
+  clusterName = name;
   useToken(secret);
 }
 

@@ -2,15 +2,12 @@
 
 use std::cell::OnceCell;
 
-use rookery_engine::domain::catalog::{Catalog, Device, Gate, StoredMessage};
+use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::Feature;
 use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
-use rookery_outputs::expression::{
-    Expression, NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables, device_variable,
-};
+use rookery_outputs::expression::{NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables};
 
 use super::twin::StoredTwin;
 
@@ -24,42 +21,8 @@ pub fn evaluate<T>(
     now: Timestamp,
     verdict: impl Fn(&mut Variables<'_>) -> Result<T, NoValue>,
 ) -> Result<T, NoValue> {
-    evaluate_with(catalog, device, now, true, verdict)
-}
-
-/// The value of a rollout's expression, which must not depend on the release of the leader.
-///
-/// Release 0.6.0 accepts `device["type"]`, and finds no such key. The key therefore exists only from format 7 on, or
-/// for an expression that needs format 7 anyway.
-///
-/// # Errors
-/// [`NoValue`].
-pub fn evaluate_for_rollout(
-    catalog: &Catalog,
-    device: &Device,
-    now: Timestamp,
-    expression: &Expression,
-) -> Result<Datum, NoValue> {
-    let has_type =
-        catalog.has(Gate::DEVICE_TYPE_IN_SELECTORS) || Feature::SEARCH_VARIABLES.is_in(expression.format);
-    evaluate_with(catalog, device, now, has_type, |it| it.evaluate(expression))
-}
-
-fn evaluate_with<T>(
-    catalog: &Catalog,
-    device: &Device,
-    now: Timestamp,
-    has_type: bool,
-    verdict: impl Fn(&mut Variables<'_>) -> Result<T, NoValue>,
-) -> Result<T, NoValue> {
-    let source = VariableSource {
-        catalog,
-        device,
-        now,
-        has_type,
-        budget: Budget::default(),
-        unreadable: OnceCell::new(),
-    };
+    let source =
+        VariableSource { catalog, device, now, budget: Budget::default(), unreadable: OnceCell::new() };
     let read = |name: &str| source.variable(name);
     let mut variables = Variables::new(&read, &source.budget);
     // A device that has never reported has none of the keys.
@@ -78,8 +41,6 @@ struct VariableSource<'a> {
     catalog: &'a Catalog,
     device: &'a Device,
     now: Timestamp,
-    /// Whether `device` has the key `type`.
-    has_type: bool,
     budget: Budget,
     /// The error of the first document that cannot be read.
     unreadable: OnceCell<String>,
@@ -97,7 +58,6 @@ impl VariableSource<'_> {
         let twin =
             || StoredTwin::read(catalog, device, name.strip_prefix(PART_PREFIX).unwrap_or_default(), *now);
         Ok(match name {
-            "device" if !self.has_type => device_variable(device.id.as_str(), Some(*device), budget)?,
             "device" => Datum::object(
                 [
                     ("id", Datum::text(device.id.as_str(), budget)?),

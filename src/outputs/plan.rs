@@ -11,7 +11,6 @@ use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
@@ -47,10 +46,6 @@ pub struct OutputPlan {
     pub differences: Vec<String>,
     /// The flaws of expressions and filters that were accepted nevertheless.
     pub warnings: Vec<InvalidKey>,
-    pub(crate) needs_format_4: bool,
-    pub(crate) needs_format_5: bool,
-    /// The newest feature of format 7 or later that the output needs, if any.
-    pub(crate) newest_feature: Option<Feature>,
     /// `None` keeps the stored secrets.
     pub(crate) secrets: Option<Secrets>,
 }
@@ -113,13 +108,8 @@ pub(crate) async fn plan(
         Vec::new()
     };
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
-    let needs_format_4 = definition.needs_format_4();
-    let needs_format_5 = definition.needs_format_5();
-    let newest_feature = definition.newest_feature();
-    let removed_filters = before
-        .filter(|_| host.environment.catalog.supports(Feature::REMOVED_BRIDGE_FILTERS))
-        .map(|before| removed_filters(before, &definition.target))
-        .unwrap_or_default();
+    let removed_filters =
+        before.map(|before| removed_filters(before, &definition.target)).unwrap_or_default();
     let output = Output {
         id: before.map_or_else(|| Output::id_of(rand::random()), |it| it.id),
         space,
@@ -135,16 +125,7 @@ pub(crate) async fn plan(
         definition: keys.to_string().into(),
         secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),
     };
-    Ok(OutputPlan {
-        output,
-        is_new: before.is_none(),
-        warnings,
-        differences,
-        needs_format_4,
-        needs_format_5,
-        newest_feature,
-        secrets,
-    })
+    Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, secrets })
 }
 
 /// The filters that a bridge had in earlier revisions, and no longer has. They outlast a change of the URL, which may

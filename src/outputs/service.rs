@@ -13,7 +13,6 @@ use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::catalog::{Catalog, Command, OutputChange, Rejection, Resource};
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueueId;
-use rookery_engine::store::Feature;
 use rookery_engine::store::queues::QueueError;
 use rookery_proto::rookery::node::v1::{OutputReports, output_reports};
 use rookery_proto::rookery::outputs::v1::{NodeTest, PreviewResponse};
@@ -132,13 +131,6 @@ impl Outputs {
             })
         };
         environment.catalog.until_writable(&put(output.clone())).await?;
-        if let Some(feature) = plan.newest_feature {
-            environment.catalog.until_supported(feature).await?;
-        } else if plan.needs_format_5 {
-            environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_5).await?;
-        } else if plan.needs_format_4 {
-            environment.catalog.until_supported(Feature::OUTPUT_SETTINGS_0_4).await?;
-        }
         if let Some(secrets) = plan.secrets.as_ref().filter(|_| is_real) {
             self.host.seal(&mut output, secrets).await?;
         }

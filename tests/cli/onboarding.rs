@@ -80,7 +80,7 @@ fn certificates_are_listed_by_their_end() {
     let list = ["certificate", "list", "--registry-name", "plant"];
     let table = folder.run(&list);
     let rows = cells(&table);
-    assert_eq!(rows[0][..6], ["OWNER", "SUBJECT", "ISSUER", "ENDS", "LAST USED", "FINGERPRINT"]);
+    assert_eq!(rows[0][..6], ["OWNER", "SUBJECT", "ISSUER", "EXPIRES AT", "LAST USED", "FINGERPRINT"]);
     assert_eq!(rows[0][6..], ["SERIAL NUMBER", "REVOKED"]);
     assert_eq!(
         rows[1][..6],
@@ -93,7 +93,7 @@ fn certificates_are_listed_by_their_end() {
     let table = folder.run(&["device", "certificate", "list", "--device-name", "old"]);
     assert_eq!(
         cells(&table)[0][..6],
-        ["FINGERPRINT", "CREATED AT", "SUBJECT", "ISSUER", "ENDS", "LAST USED"]
+        ["FINGERPRINT", "CREATED AT", "SUBJECT", "ISSUER", "EXPIRES AT", "LAST USED"]
     );
     assert_eq!(cells(&table)[1][4], "2021-01-01 00:00:00");
 }

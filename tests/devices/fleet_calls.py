@@ -12,7 +12,6 @@ from plant import REGISTRY, Plant
 from rest import YANDEX, Api, encoded
 from stage import succeed, until
 
-HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 COMMANDS = "$devices/d1/commands"
 AUTHORITIES = f"registries/{REGISTRY}/authorities"
 DEFAULTS = {"done": False, "attempts": 0, "replacedBy": "", "deliveredTime": None}
@@ -43,12 +42,6 @@ class Fleet(Plant):
     def restart(self):
         self.node.stop()
         self.node.up()
-
-    def switch_format(self, at_least):
-        """Restarts the node without `hold_format`, and waits until the cluster writes this format or a newer one."""
-        del self.node.environment[HOLD_FORMAT]
-        self.restart()
-        until(lambda: self.api.get("cluster")["format"] >= at_least, f"the cluster writes format {at_least}")
 
     def previous_cli(self, *arguments):
         """Runs a command with the CLI of the previous release, and returns its output."""

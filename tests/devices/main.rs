@@ -69,13 +69,12 @@ cases!(applications {
     invalid_rules_and_warnings,
     explanations,
     fleet_files_exports_and_backups,
-    before_format_7,
     the_previous_cli_keeps_restrictions,
 });
 
 cases!(owners {
     presence_on_three_nodes,
-    pending_settings_need_a_rule_and_format_8,
+    pending_settings_need_a_rule,
     why_gives_the_reason_for_a_denial,
     a_customer_raises_no_warning,
     search_by_subject,
@@ -86,7 +85,7 @@ cases!(random_permissions { usual_thresholds, tiny_thresholds, imports_behave_as
 cases!(silent_after {
     through_the_api,
     restart_and_restore,
-    before_format_7,
+    the_role_is_stored,
     the_previous_cli_keeps_the_setting
 });
 
@@ -162,7 +161,6 @@ cases!(resend {
     many_devices,
     a_rollout_is_not_disturbed,
     a_newer_config_is_never_overtaken,
-    needs_format_10,
     live_messages_pass_50000_children,
 });
 
@@ -180,7 +178,6 @@ cases!(rollouts {
     roles_folders_and_audit,
     the_quota_pauses,
     restart_and_restore,
-    refused_before_format_5,
 });
 
 cases!(rollout_safety {
@@ -204,8 +201,6 @@ cases!(bulk_changes {
     deferred_commands_keep_their_order,
     a_paused_command_stays_unsent,
     a_command_replaces_or_names_older_rollouts,
-    commands_that_format_6_has_deferred,
-    during_an_upgrade,
 });
 
 cases!(large_rollouts {
@@ -233,7 +228,6 @@ cases!(paging {
     every_listing_while_entries_change,
     totals_and_errors,
     a_token_grants_no_access,
-    tokens_from_before_format_8,
     beside_the_previous_release,
 });
 
@@ -251,7 +245,7 @@ cases!(silence {
 cases!(last_reports {
     a_quiet_device_is_found_without_a_threshold,
     thresholds_and_disabled_devices,
-    bulk_changes_need_format_7,
+    bulk_changes_select_by_them,
 });
 
 cases!(onboarding {
@@ -280,7 +274,6 @@ cases!(registered_certificates {
     renewal,
     what_is_not_a_renewal,
     option_in_fleet_files,
-    option_before_format_7,
     chain_in_any_order,
     chain_without_one_leaf,
 });
@@ -298,7 +291,6 @@ cases!(revocation {
     an_outdated_list_locks_out_no_registered_device,
     rejected_files_store_nothing,
     a_large_list,
-    before_format_10,
 });
 
 cases!(revocation_tools { openssl, easy_rsa, cfssl, a_strict_ca_admits_what_mosquitto_admits });
@@ -317,7 +309,6 @@ cases!(factories {
     another_machine_is_no_renewal,
     a_new_host_name_is_a_renewal,
     the_same_key_is_a_renewal,
-    before_and_after_format_4,
     string_types,
     the_cause_of_a_refusal_is_named,
     an_older_export_does_not_undo_a_renewal,
@@ -345,7 +336,7 @@ cases!(credentials {
     tokens,
 });
 
-cases!(passwords { only_generated_passwords_get_a_fast_hash, no_fast_hash_before_format_5, overload });
+cases!(passwords { only_generated_passwords_get_a_fast_hash, overload });
 
 cases!(folders { twins_and_commands, authorities_and_certificates, search_and_counts, history, reused_id });
 
@@ -354,7 +345,6 @@ cases!(reader {
     only_its_folder,
     live_views_consume_nothing,
     command_line,
-    before_format_7,
     the_previous_cli_gains_nothing,
 });
 

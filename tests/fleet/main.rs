@@ -284,16 +284,6 @@ fn generated_passwords_are_written_for_their_owner_only() {
 }
 
 #[test]
-fn a_cluster_that_writes_the_first_format_refuses_by_name() {
-    let site = Site::with(&[("ROOKERY_CLUSTER__HOLD_FORMAT", "1")]);
-    let file = site.write("fleet.yaml", "registries: [{name: a}]\n");
-    let (code, said, complaint) = site.run(&["apply", "-f", &file]);
-    assert_eq!((code, said.as_str()), (1, ""));
-    assert!(complaint.contains("the cluster still writes format 1"), "{complaint}");
-    assert!(complaint.contains("FAILED_PRECONDITION"), "{complaint}");
-}
-
-#[test]
 fn what_cannot_be_a_fleet_file_is_refused_by_name() {
     let site = Site::new();
     let table = site.write("devices.csv", "name\nx\n");

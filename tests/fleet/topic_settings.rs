@@ -143,15 +143,3 @@ fn the_settings_are_exported_and_survive_a_restart_and_rules_depend_on_them() {
     site.must("registry create new --private-monitoring");
     assert_eq!(site.json(&["registry", "get", "new"])["private_monitoring"], true);
 }
-
-/// A node of release 0.5 would ignore the settings, and deliver what they exclude.
-#[test]
-fn during_an_upgrade_the_settings_are_refused_and_an_import_still_works() {
-    let site = Site::with(&[("ROOKERY_CLUSTER__HOLD_FORMAT", "5")]);
-    assert!(site.fails("registry create plant --private-monitoring").contains("need data format 6"));
-    site.write("acl", "user van\ntopic write devices/van/events\ntopic write registries/x\n");
-    site.must("import mosquitto --acl acl --registry-name plant");
-    let said = site.must("apply -f fleet");
-    assert!(said.contains("need release 0.6") && said.contains("--strict-topics"), "{said}");
-    assert!(site.json(&["registry", "get", "plant"]).get("strict_topics").is_none());
-}

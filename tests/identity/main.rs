@@ -13,7 +13,6 @@ cases!(resources {
     commands,
     secrets_restart_and_restore,
     replicated,
-    before_format_4
 });
 
 // Single sign-on.
@@ -48,26 +47,14 @@ cases!(anonymous {
     pages_of_listed_origins
 });
 cases!(emqx { ignored_fields_are_named, the_manual_page });
-cases!(imported_hashes {
-    export_and_backup,
-    a_repeated_import_disconnects_only_changed_users,
-    before_format_10
-});
-cases!(existing_credentials {
-    shared_secret,
-    omitted_claims,
-    version_1_server_certificate,
-    status_only,
-    before_format_7,
-    before_format_8
-});
+cases!(imported_hashes { export_and_backup, a_repeated_import_disconnects_only_changed_users });
+cases!(existing_credentials { shared_secret, omitted_claims, version_1_server_certificate, status_only });
 cases!(session_claims {
     live_and_retained_messages,
     queues_and_last_wills,
     shared_subscriptions,
     reassigned_messages,
     other_credentials,
-    before_format_5,
 });
 cases!(topic_lists {
     an_owner_shares_a_device_with_a_guest,
@@ -78,7 +65,6 @@ cases!(topic_lists {
     commands_explain_lists,
     an_authenticator_lists_topics,
     invalid_settings,
-    before_format_10,
 });
 cases!(applications {
     a_source_admits_only_its_own_type,

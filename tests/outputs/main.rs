@@ -29,7 +29,7 @@ cases!(kafka_settings in kafka_settings {
     broker_namespace_needs_a_key,
 });
 cases!(connecting in connecting { pinned_certificates, oauth, proxy, secret_url });
-cases!(identity_connections in identity_connections { proxy_and_plain_http, new_settings_wait_for_format_5 });
+cases!(identity_connections in identity_connections { proxy_and_plain_http });
 
 cases!(tables in tables {
     unique_keys(postgres),
@@ -105,7 +105,7 @@ cases!(bridge in bridge {
     remote_keeps_commands(mosquitto),
     remote_without_mqtt_5(mosquitto),
     shared_subscription(mosquitto),
-    overlap_needs_mqtt_5_and_format_7(mosquitto),
+    overlap_needs_mqtt_5(mosquitto),
     same_topics_both_ways(mosquitto),
     both_ways_from_a_cluster(mosquitto),
     from_a_cluster(mosquitto),

@@ -31,14 +31,14 @@ cases!(refusals in refusals {
 
 cases!(kafka_reference in kafka_reference { rolling_restart_and_replaced_broker });
 cases!(containment in containment { outputs_take_turns });
-cases!(upgrade in upgrade { held_format(postgres), from_previous_release(postgres) });
+cases!(upgrade in upgrade { from_previous_release(postgres) });
 cases!(faults in faults { all_targets_at_once, full_disk });
 cases!(borrowing in borrowing { beside_999_idle_outputs });
 cases!(recipes in recipes { rows_in_clickhouse(clickhouse) });
 cases!(bridge_replies in bridge_replies { node_red(mosquitto), ring_with_previous_release });
 cases!(bridge_filters in bridge_filters { backlog_in_rookery, remote_that_rejects_unsubscribe(mosquitto) });
-cases!(children in children { what_operators_see, records_share_commits, needs_format_8 });
+cases!(children in children { what_operators_see, records_share_commits });
 cases!(merging in merging { two_gateways_while_leaders_die, merged_states_share_commits });
-cases!(republish in republish { settings_and_warnings, addressee, in_a_broker_namespace, needs_format_9 });
+cases!(republish in republish { settings_and_warnings, addressee, in_a_broker_namespace, exported_by_the_previous_cli });
 cases!(gateway_recipes in gateway_recipes { real_zigbee2mqtt, real_zigbee2mqtt_configs });
 cases!(editor in editor { child_target, republish_target });

@@ -134,8 +134,9 @@ fn released_format() -> u32 {
 fn gates_after(format: u32) -> BTreeSet<String> {
     let mut gates = BTreeSet::new();
     for (kind, path) in GATE_TABLES {
-        let formats = gate_formats(&module_source(path));
-        assert!(!formats.is_empty(), "{path} has the table of each {kind}");
+        let source = module_source(path);
+        let formats = gate_formats(&source);
+        assert!(source.contains("const fn since("), "{path} has the table of each {kind}");
         gates.extend(
             formats.into_iter().filter(|it| it.1 > format).map(|(name, _)| format!("{kind}::{name}")),
         );

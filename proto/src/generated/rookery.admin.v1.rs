@@ -72,7 +72,7 @@ pub mod token {
         DeviceWriter = 5,
         /// Publishes on behalf of registries, and nothing else.
         RegistryWriter = 6,
-        /// As VIEWER, and can read messages, twins, commands, rollouts and traces. Needs data format 7.
+        /// As VIEWER, and can read messages, twins, commands, rollouts and traces.
         Reader = 7,
     }
     impl Role {
@@ -220,8 +220,7 @@ pub struct AddKeyRequest {
     pub public_key: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "5")]
     pub grants: ::prost::alloc::vec::Vec<Grant>,
-    /// The required `iss` claim of the key's JWTs; empty allows any issuer. Stored only with data format 3 or later, so
-    /// check the response.
+    /// The required `iss` claim of the key's JWTs; empty allows any issuer.
     #[prost(string, tag = "6")]
     pub service_account_id: ::prost::alloc::string::String,
     /// The key's lifetime in seconds; 0 means that it never expires.
@@ -711,16 +710,16 @@ pub struct CallerDetails {
     /// The responding node's port for MQTT over TLS; 0 if there is no such listener.
     #[prost(uint32, tag = "2")]
     pub mqtts_port: u32,
-    /// The responding node's release; empty before 0.5.0.
+    /// The responding node's release.
     #[prost(string, tag = "3")]
     pub version: ::prost::alloc::string::String,
-    /// The ID of the responding node's cluster; empty before 0.10.0.
+    /// The ID of the responding node's cluster.
     #[prost(string, tag = "4")]
     pub cluster_id: ::prost::alloc::string::String,
     /// The responding node's `cluster.display_name`; empty if the node has none.
     #[prost(string, tag = "5")]
     pub cluster_name: ::prost::alloc::string::String,
-    /// The data format that the cluster writes, which determines the available features; 0 before 0.6.0.
+    /// The data format that the cluster writes, which determines the available features.
     #[prost(uint32, tag = "250")]
     pub data_format: u32,
 }
@@ -1785,7 +1784,7 @@ pub struct ClusterStatus {
     #[prost(message, optional, tag = "7")]
     pub queues: ::core::option::Option<QueueHealth>,
     /// How many more arbitrary nodes can fail while the catalog and every partition keep a quorum. Counts only running,
-    /// caught-up voters and replicas. Absent if the responding node is older than 0.4.0.
+    /// caught-up voters and replicas.
     #[prost(uint32, optional, tag = "60")]
     pub survives_node_losses: ::core::option::Option<u32>,
 }
@@ -2113,7 +2112,7 @@ pub struct RemoveMemberRequest {
     /// The node's name or Raft ID.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
@@ -2520,8 +2519,7 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Sets the cluster-wide lease duration: how long a node may serve without contact with a quorum. Fails while the
-        /// cluster uses data format 1.
+        /// Sets the cluster-wide lease duration: how long a node may serve without contact with a quorum.
         pub async fn set_lease(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLeaseRequest>,
@@ -2673,8 +2671,7 @@ pub mod cluster_service_server {
         ) -> impl Future<
             Output = Result<Response<super::TransferLeadershipResponse>, Status>,
         > + Send;
-        /// Sets the cluster-wide lease duration: how long a node may serve without contact with a quorum. Fails while the
-        /// cluster uses data format 1.
+        /// Sets the cluster-wide lease duration: how long a node may serve without contact with a quorum.
         fn set_lease(
             &self,
             request: Request<super::SetLeaseRequest>,
@@ -3320,12 +3317,11 @@ pub struct ListSessionsRequest {
     /// Only sessions in this folder.
     #[prost(string, tag = "10")]
     pub folder_id: ::prost::alloc::string::String,
-    /// Only connections from this IPv4 or IPv6 address. Cannot be combined with `offline`. Nodes of release 0.8.0 and
-    /// earlier ignore this field in gRPC, and reject it in REST.
+    /// Only connections from this IPv4 or IPv6 address. Cannot be combined with `offline`.
     #[prost(string, tag = "11")]
     pub address: ::prost::alloc::string::String,
     /// Only sessions whose client ID contains this text, in any letter case. One call examines at most 200,000 sessions,
-    /// so a page that is not the last may be short or empty. Needs release 0.10.0.
+    /// so a page that is not the last may be short or empty.
     #[prost(string, tag = "12")]
     pub client_id_contains: ::prost::alloc::string::String,
 }
@@ -3397,7 +3393,7 @@ pub struct ListSessionsResponse {
     /// Empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// With `order`, the nodes that did not respond or run an older release. Their sessions are missing.
+    /// With `order`, the nodes that did not respond. Their sessions are missing.
     #[prost(string, repeated, tag = "3")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -5389,7 +5385,7 @@ pub struct GetNodeStatusRequest {
     /// The node's name or Raft ID. Defaults to the node that receives the request.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
@@ -5485,7 +5481,7 @@ pub struct DrainNodeRequest {
     /// A progress note from the caller, which the node writes to its log.
     #[prost(string, tag = "3")]
     pub note: ::prost::alloc::string::String,
-    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "4")]
     pub node_id: u64,
 }
@@ -5522,7 +5518,7 @@ pub struct UndrainNodeRequest {
     /// The node's name or Raft ID. Defaults to the node that receives the request.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
@@ -5561,7 +5557,7 @@ pub struct EvacuateNodeRequest {
     /// The evacuation expires after this many seconds, unless an earlier call set a later expiry. 0 means never.
     #[prost(uint32, tag = "3")]
     pub duration_s: u32,
-    /// Selects the node by its Raft ID, and overrides `node`. Releases before 0.9.0 ignore this field.
+    /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "4")]
     pub node_id: u64,
 }
@@ -5581,7 +5577,7 @@ pub struct EvacuateNodeResponse {
     /// The node's name.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    /// The node's Raft ID; 0 before release 0.9.0.
+    /// The node's Raft ID.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
 }
@@ -6423,7 +6419,7 @@ pub struct PartitionNode {
     /// The number of partitions that the node leads.
     #[prost(uint32, tag = "6")]
     pub leads: u32,
-    /// The node's Raft ID; 0 before release 0.9.0.
+    /// The node's Raft ID.
     #[prost(uint64, tag = "7")]
     pub id: u64,
 }
@@ -7479,7 +7475,7 @@ pub struct NodeMemory {
     /// Whether the node applies backpressure.
     #[prost(bool, tag = "4")]
     pub low: bool,
-    /// What the memory holds, largest part first. Empty if the node runs a release before 0.9.0.
+    /// What the memory holds, largest part first.
     #[prost(message, repeated, tag = "5")]
     pub parts: ::prost::alloc::vec::Vec<MemoryPartUsage>,
 }

@@ -564,11 +564,11 @@ pub struct AddAuthorityRequest {
     #[prost(string, tag = "121")]
     pub name_pattern: ::prost::alloc::string::String,
     /// Whether a newer certificate from this CA also renews a certificate that was registered manually or imported. This
-    /// CA must have signed both, and both must yield the device's name. Needs data format 7.
+    /// CA must have signed both, and both must yield the device's name.
     #[prost(bool, tag = "122")]
     pub renew_registered: bool,
     /// Whether to provision only certificates that are meant for TLS clients, and only while the CA certificate is valid.
-    /// Registered certificates are not checked. Needs data format 10.
+    /// Registered certificates are not checked.
     #[prost(bool, tag = "123")]
     pub strict: bool,
     /// CRLs to store with the CA, as in `RevokeCertificatesRequest`. If they are rejected, the CA is not added.
@@ -931,7 +931,7 @@ pub mod authority_service_client {
         }
         /// Stores certificate revocation lists (CRLs) that the CA has signed. The listed certificates are rejected in every
         /// registry and broker, and their connections close. Revocations accumulate, so the order of the lists does not
-        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA. Needs data format 10.
+        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA.
         pub async fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeCertificatesRequest>,
@@ -1059,7 +1059,7 @@ pub mod authority_service_server {
         ) -> impl Future<Output = Result<Response<()>, Status>> + Send;
         /// Stores certificate revocation lists (CRLs) that the CA has signed. The listed certificates are rejected in every
         /// registry and broker, and their connections close. Revocations accumulate, so the order of the lists does not
-        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA. Needs data format 10.
+        /// matter. Returns RESOURCE_EXHAUSTED above 3 MiB, or 200,000 serial numbers per CA.
         fn revoke(
             &self,
             request: Request<super::RevokeCertificatesRequest>,
@@ -2023,8 +2023,7 @@ pub struct RolloutSpec {
     pub immediate: bool,
     /// Makes this a bulk change, which acts at once on the devices that match now, whether or not they are online. It
     /// waits for no other rollout, and never pauses for failures. Of the other fields, set only `where`, the change and
-    /// `expires`, which is `1h` by default for a command. While a cluster is being upgraded from 0.5.0, it starts an
-    /// ordinary rollout instead, and the response has `false` here.
+    /// `expires`, which is `1h` by default for a command.
     #[prost(bool, tag = "15")]
     pub bulk: bool,
 }
@@ -3206,7 +3205,7 @@ pub mod twin_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Publishes a device's stored config again, for a gateway or device that has missed it. The twin does not change, and
-        /// keeps its `config_version`. Needs data format 10.
+        /// keeps its `config_version`.
         pub async fn resend(
             &mut self,
             request: impl tonic::IntoRequest<super::ResendTwinRequest>,
@@ -3302,7 +3301,7 @@ pub mod twin_service_server {
             request: Request<super::UpdateTwinRequest>,
         ) -> impl Future<Output = Result<Response<super::Twin>, Status>> + Send;
         /// Publishes a device's stored config again, for a gateway or device that has missed it. The twin does not change, and
-        /// keeps its `config_version`. Needs data format 10.
+        /// keeps its `config_version`.
         fn resend(
             &self,
             request: Request<super::ResendTwinRequest>,

@@ -534,7 +534,7 @@ pub struct Settings {
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
     /// Registries only. Whether to close a connection when its client certificate expires. Off by default. Applies to
-    /// clients that connect after the change. Needs `reject_expired_certificates`, and data format 10.
+    /// clients that connect after the change. Needs `reject_expired_certificates`.
     #[prost(bool, optional, tag = "121")]
     pub disconnect_expired_certificates: ::core::option::Option<bool>,
     /// Registries only. Whether a device can read only its own `$monitoring` topic, rather than those of all devices in
@@ -915,8 +915,7 @@ pub struct ApplyOptions {
     /// Adds the certificates that provisioning has recorded as revoked, instead of skipping them.
     #[prost(bool, tag = "52")]
     pub restore_revoked: bool,
-    /// Up to 64 label keys. On existing devices, these labels stay as they are, whether present or absent. Needs data
-    /// format 8. Servers before release 0.8 ignore this field, so check `CallerDetails.data_format` first.
+    /// Up to 64 label keys. On existing devices, these labels stay as they are, whether present or absent.
     #[prost(string, repeated, tag = "53")]
     pub keep_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// With `prune`, also removes the issuers that are not among the objects.
@@ -1329,7 +1328,7 @@ pub struct ApplyResponse {
     /// The IDs of the added passwords.
     #[prost(string, repeated, tag = "8")]
     pub new_passwords: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// With `new_passwords`: whether the cluster can store `$rookery-sha256$` hashes, which need data format 5.
+    /// With `new_passwords`: always true, because the cluster can store `$rookery-sha256$` hashes.
     #[prost(bool, tag = "48")]
     pub accepts_fast_hashes: bool,
     /// Fingerprints of certificates that were not added, because the device has since renewed them.
@@ -1346,8 +1345,7 @@ pub struct ApplyResponse {
     /// With `error`: the ID of the registry, device or broker that the object conflicts with, if any.
     #[prost(string, tag = "40")]
     pub conflicting_id: ::prost::alloc::string::String,
-    /// Topic filters of an output that were accepted, but match no existing device. For a registry, device or broker, the
-    /// texts of the first `revivals` of the call, because older clients print this field.
+    /// Topic filters of an output that were accepted, but match no existing device.
     #[prost(string, repeated, tag = "41")]
     pub topic_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Expressions of an output that were accepted although a part of them can never work: the reason for each setting.
@@ -1469,11 +1467,6 @@ pub struct ExportRequest {
     /// Omits passwords, which are otherwise exported as hashes.
     #[prost(bool, tag = "2")]
     pub without_passwords: bool,
-    /// The newest data format whose settings the client knows. An output with newer settings is exported with an invalid
-    /// `format`, so that it cannot be applied without them. 0 means all formats, or 8 if the user agent is tonic, which
-    /// earlier CLIs use and which drops unknown fields.
-    #[prost(uint32, tag = "3")]
-    pub known_format: u32,
 }
 impl ::prost::Name for ExportRequest {
     const NAME: &'static str = "ExportRequest";
@@ -2366,7 +2359,7 @@ pub struct ListDeviceSummariesRequest {
     #[prost(string, repeated, tag = "11")]
     pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Lets a term of `search` match a generated ID only if the term has at least 8 characters, because short words occur
-    /// in random IDs by chance. Needs release 0.10.0.
+    /// in random IDs by chance.
     #[prost(bool, tag = "12")]
     pub skip_short_id_matches: bool,
     /// `device`, `user` or `service`. If empty, lists all types.

@@ -92,7 +92,7 @@ impl ::prost::Name for PublishRequest {
 /// The message was accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishResponse {
-    /// Whether any session was subscribed to the topic. Releases before 0.3 omit this field and `stored`.
+    /// Whether any session was subscribed to the topic.
     #[prost(bool, optional, tag = "1")]
     pub delivered: ::core::option::Option<bool>,
     /// Whether the message was stored for later subscribers or, with an empty payload, deleted the stored message.
@@ -288,7 +288,7 @@ pub struct TraceResponse {
     /// The number of omitted events. A node records at most 1000 packets per second, and never waits for the caller.
     #[prost(uint64, tag = "2")]
     pub skipped: u64,
-    /// The nodes that currently do not respond, or run an older release. Their events are missing.
+    /// The nodes that currently do not respond. Their events are missing.
     #[prost(string, repeated, tag = "3")]
     pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -170,21 +170,13 @@ impl AuditPage {
         self.silent_nodes.extend(found.silent_nodes);
         for (node, records) in found.responses {
             for record in records {
-                if Some(time_ns(&record)) > self.horizon_ns && self.fits(&record) {
+                if Some(time_ns(&record)) > self.horizon_ns {
                     let record = pb::AuditRecord { node: node.clone(), ..record };
                     let place = Some(SortKey::of(&record)).filter(|place| Some(*place) > self.after);
                     self.records.extend(place.map(|place| (place, record)));
                 }
             }
         }
-    }
-
-    /// Applies the filters that nodes of earlier releases ignore.
-    fn fits(&self, record: &pb::AuditRecord) -> bool {
-        let pb::ListAuditRecordsRequest { request_id, event_type, failed, .. } = &self.request;
-        (request_id.is_empty() || record.request_id == *request_id)
-            && (!failed || record.code != 0)
-            && record.event_type.to_ascii_lowercase().contains(&event_type.to_ascii_lowercase())
     }
 
     fn finish(self) -> pb::ListAuditRecordsResponse {

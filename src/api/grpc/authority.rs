@@ -5,7 +5,6 @@ use rookery_engine::domain::authority::Authority;
 use rookery_engine::domain::catalog::{Command, ProvisioningChange, Resource, RevocationChange};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::token::ApiAction;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, authority_service_server::AuthorityService};
 use rookery_proto::rookery::fleet::v1::authority_list::Entry;
 use tonic::{Request, Response, Status};
@@ -29,7 +28,6 @@ impl AuthorityApi {
 
     /// Catches up first, because a list that this node has not seen would make the comparison wrong.
     async fn find(&self, registry: &str, name: &str) -> Result<Authority, ApiError> {
-        self.backend.catalog.until_supported(Feature::REVOCATION_LISTS).await?;
         self.backend.catalog.catch_up(None).await?;
         self.backend.catalog.read(|catalog| {
             let all = catalog.authorities_of(&catalog.require_registry(registry)?.id);

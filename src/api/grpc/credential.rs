@@ -10,7 +10,6 @@ use rookery_engine::domain::catalog::{
 use rookery_engine::domain::credential::Certificate;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::principal::Principal;
-use rookery_engine::store::Feature;
 use rookery_engine::verify::authority::CertificateFacts;
 use rookery_engine::verify::crl::PresentedCertificate;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
@@ -20,7 +19,7 @@ use super::call::{Backend, accept, run_blocking, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
 use crate::api::error::ApiError;
-use crate::api::page_token::{PageStart, keyed_token};
+use crate::api::page_token::{decode_token, keyed_token};
 
 /// Maximum number of certificates per page.
 const PAGE_SIZE_MAX: usize = 1000;
@@ -114,8 +113,7 @@ impl CredentialService for CredentialApi {
     ) -> Result<Response<pb::ListCertificatesResponse>, Status> {
         let ((call, request), catalog) = (accept(request)?, self.backend.catalog.view());
         let size = PageRequest::parse(request.page_size, PAGE_SIZE_MAX, "").map_err(ApiError::from)?.size;
-        let start =
-            PageStart::decode(&request.page_token, CertificateCursor::parse).map_err(ApiError::from)?;
+        let start = decode_token(&request.page_token, CertificateCursor::parse).map_err(ApiError::from)?;
         let space = match request.space_id.as_str() {
             "" => None,
             id => Some(space_of(&catalog, id)?),
@@ -129,16 +127,14 @@ impl CredentialService for CredentialApi {
         let expires_by_s =
             request.ends_within_s.map(|it| clock::now().plus_seconds(it.into()).seconds().cast_signed());
         let filter = CertificateFilter { space, owner, expires_by_s, reader: Some(call.caller.token) };
-        let has_keyed_tokens = self.backend.catalog.supports(Feature::KEYED_PAGE_TOKENS);
         let listing = run_blocking(move || {
-            let total = start.cursor().map_or_else(|| catalog.count_certificates(&filter), |it| it.total);
-            let mut found =
-                catalog.certificates_after(&filter, start.cursor().map(|it| it.last)).skip(start.offset());
+            let total = start.as_ref().map_or_else(|| catalog.count_certificates(&filter), |it| it.total);
+            let mut found = catalog.certificates_after(&filter, start.as_ref().map(|it| it.last));
             let page: Vec<_> = found.by_ref().take(size).collect();
-            let next = found.next().and(page.last()).map(|(_, last)| {
-                let keyed = || CertificateCursor { last: CertificatePosition::of(last), total }.encode();
-                start.next_offset_token(size).filter(|_| !has_keyed_tokens).unwrap_or_else(keyed)
-            });
+            let next = found
+                .next()
+                .and(page.last())
+                .map(|(_, last)| CertificateCursor { last: CertificatePosition::of(last), total }.encode());
             let certificates = page.iter().map(|(owner, it)| summary(&catalog, owner, it)).collect();
             pb::ListCertificatesResponse { certificates, next_page_token: next.unwrap_or_default(), total }
         });

@@ -8,7 +8,6 @@ use rookery_engine::clock;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::identity::Issuer;
 use rookery_engine::domain::token::{ApiToken, SsoOrigin, TokenProof};
-use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_proto::rookery::admin::v1::{self as pb, login_service_server::LoginService};
 use smol_str::SmolStr;
@@ -179,11 +178,8 @@ impl LoginApi {
         caller: &IdentifiedCaller,
     ) -> Result<pb::LoginResult, SsoError> {
         let (issuer, mappings) = (&provider.issuer, &provider.settings().roles);
-        let mut person = id_token::identify(claims, issuer)?;
+        let person = id_token::identify(claims, issuer)?;
         let name = person.name.clone();
-        if !self.backend.catalog.supports(Feature::PERSON_NAMES) {
-            person.name = SmolStr::default();
-        }
         let (roles, grants) = id_token::roles(claims, mappings);
         let additional_roles = roles.iter().skip(1).copied().collect();
         let (secret, now) = (fresh_secret(&fresh_id()), clock::now());

@@ -6,7 +6,6 @@ use rookery_engine::domain::catalog::{
 use rookery_engine::domain::credential::{Certificate, Fingerprint, Password};
 use rookery_engine::domain::id::PasswordId;
 use rookery_engine::domain::token::ApiAction;
-use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
@@ -39,10 +38,10 @@ impl Backend {
         Ok(NewCredentials { certificates, password })
     }
 
-    /// Validates and hashes a password. Nodes that do not know format 5 cannot verify a fast hash.
+    /// Validates and hashes a password.
     async fn new_password(&self, call: &Call, password: String) -> Result<NewPassword, ApiError> {
-        let prefers_fast_hash = call.has_generated_password && self.catalog.supports(Feature::FAST_HASHES);
-        hash_password(&self.passwords, PasswordId::new(fresh_id()), password, prefers_fast_hash).await
+        hash_password(&self.passwords, PasswordId::new(fresh_id()), password, call.has_generated_password)
+            .await
     }
 
     /// All certificates of an entity in the order in which they were added, converted by `show`.

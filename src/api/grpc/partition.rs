@@ -39,8 +39,7 @@ impl PartitionService for PartitionApi {
         request: Request<pb::VerifyPartitionsRequest>,
     ) -> Result<Response<pb::VerifyPartitionsResponse>, Status> {
         let (_, pb::VerifyPartitionsRequest { resume }) = accept(request)?;
-        let found =
-            verify_all(&self.backend.catalog, &self.backend.queues, resume).await.map_err(ApiError::from)?;
+        let found = verify_all(&self.backend.catalog, &self.backend.queues, resume).await;
         let overview = self.backend.operators.overview();
         let names = |nodes: Vec<u64>| {
             let sorted: BTreeSet<_> = nodes.into_iter().map(|node| member_name(&overview, node)).collect();

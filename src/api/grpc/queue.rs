@@ -7,7 +7,6 @@ use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
 use rookery_engine::domain::queue::{QueueAddress, QueuedMessage};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::token::ApiAction;
-use rookery_engine::store::Feature;
 use rookery_engine::store::queues::QueueError;
 use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueService};
 use rookery_proto::rookery::messages::v1::Message;
@@ -149,11 +148,6 @@ impl QueueService for QueueApi {
             let text = format!("message_id: must be an ID from `queue peek`, like 3-17 (got {message_id:?})");
             Status::invalid_argument(text)
         })?;
-        if !self.backend.catalog.supports(Feature::MESSAGE_REMOVAL) {
-            return Err(Status::failed_precondition(
-                "removing a single message needs data format 4; finish upgrading all nodes first",
-            ));
-        }
         if let Some(address) = addresses.into_iter().find(|address| address.partition == partition)
             && self.backend.queues.remove(address, number).await.map_err(unavailable)?
         {

@@ -1,10 +1,10 @@
 //! `yandex.cloud.iot.devices.v1.RegistryService`.
 
 use rookery_engine::domain::catalog::{
-    Change, CreateRegistry, NewExport, Owner, PageRequest, PageToken, Resource, UpdateRegistry,
+    Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, UpdateRegistry,
 };
 use rookery_engine::domain::id::{ExportId, FolderId, RegistryId};
-use rookery_engine::store::{Feature, fresh_id};
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::iot::devices::v1::{self as pb, registry_service_server::RegistryService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -200,10 +200,7 @@ impl RegistryService for RegistryApi {
         // This scans every device, even a million without aliases. Use a snapshot, so that writes are not blocked.
         let catalog = self.backend.catalog.view();
         let registry = catalog.require_registry(&request.registry_id).map_err(ApiError::from)?;
-        let mut page = catalog.aliases_page(&registry.id, &page);
-        if !self.backend.catalog.supports(Feature::KEYED_PAGE_TOKENS) {
-            page.next = page.next.map(PageToken::by_ordinal);
-        }
+        let page = catalog.aliases_page(&registry.id, &page);
         let next_page_token = page.next_token_text();
         let aliases = page.items.iter().map(device_alias).collect();
         Ok(Response::new(pb::ListDeviceTopicAliasesResponse { aliases, next_page_token }))

@@ -10,7 +10,6 @@ use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::check_name;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -39,22 +38,15 @@ pub struct RolloutApi {
 
 /// The result of validating a request to start a rollout.
 enum Prepared {
-    /// With the data format that the expressions need.
-    New(Box<NewRollout>, u32),
+    New(Box<NewRollout>),
     Existing(Arc<Rollout>),
 }
 
 /// Validates a new rollout and counts its devices. The thread needs the stack for expressions.
-fn prepare(
-    view: Catalog,
-    name: &str,
-    request: pb::StartRolloutRequest,
-    has_bulk_changes: bool,
-) -> Result<Prepared, ApiError> {
+fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Result<Prepared, ApiError> {
     check_name(name).map_err(|error| FieldViolation::new(error.key, error.rule))?;
     let registry = view.require_registry(&request.registry_id)?.id.clone();
-    let mut spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
-    spec.bulk &= has_bulk_changes;
+    let spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
     let plan = RolloutPlan::compile(&spec).map_err(|error| FieldViolation::new(error.field, error.rule))?;
     let mut rollout = Rollout::new(rand::random(), registry, name.into(), spec, clock::now());
     if let Some(existing) = view.check_new_rollout(&rollout)? {
@@ -74,7 +66,7 @@ fn prepare(
         };
         return Err(FieldViolation::new(field, rule).into());
     }
-    Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan, has_bulk_changes)), plan.format()))
+    Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan))))
 }
 
 fn list_devices(
@@ -153,19 +145,13 @@ impl RolloutService for RolloutApi {
             name => name.to_owned(),
         };
         let (view, given_name) = (self.backend.catalog.view(), name.clone());
-        let has_bulk_changes = self.backend.catalog.supports(Feature::BULK_CHANGES);
-        let prepared =
-            on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request, has_bulk_changes)?));
+        let prepared = on_own_thread(&self.scans, move || Ok(prepare(view, &given_name, request)?));
         let mut response = match prepared.await? {
             Prepared::Existing(rollout) => {
                 let applied = self.until_applied(rollout).await;
                 Response::new(convert::rollout(&applied))
             }
-            Prepared::New(new, format) => {
-                let newest_first = [Feature::REPLACE_IN_ROLLOUTS, Feature::SEARCH_VARIABLES];
-                if let Some(feature) = newest_first.into_iter().find(|feature| feature.is_in(format)) {
-                    self.backend.catalog.until_supported(feature).await.map_err(ApiError::from)?;
-                }
+            Prepared::New(new) => {
                 let NewRollout { rollout, overrides, overtakes, devices_via_gateway } = *new;
                 let started = match is_dry_run {
                     true => Response::new(pb::Rollout { applying: false, ..convert::rollout(&rollout) }),
@@ -222,15 +208,6 @@ impl RolloutService for RolloutApi {
         request: Request<pb::PauseRolloutRequest>,
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, request) = accept(request)?;
-        let (catalog, registry) = (&self.backend.catalog, RegistryId::new(&request.registry_id));
-        let is_open_command = |it: &Arc<Rollout>| it.is_bulk_command() && !it.state.is_finished();
-        if !catalog.supports(Feature::PAUSED_BULK_COMMANDS)
-            && catalog.read(|it| it.rollout(&registry, &request.name).is_some_and(is_open_command))
-        {
-            return Err(
-                ApiError::from(Rejection::BulkCommandNotPausable { name: request.name.into() }).into()
-            );
-        }
         self.change(&call, &request.registry_id, &request.name, RolloutAction::Pause).await
     }
 

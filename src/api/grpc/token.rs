@@ -6,7 +6,6 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::PageRequest;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::token::{ApiToken, TokenProof};
-use rookery_engine::store::Feature;
 use rookery_engine::store::fresh_id;
 use rookery_engine::verify::service_key;
 use rookery_proto::rookery::admin::v1::{self as pb, token_service_server::TokenService};
@@ -86,10 +85,7 @@ impl TokenService for TokenApi {
         let public_key = service_key::parse_pem(&request.public_key);
         let public_key =
             public_key.map_err(|error| ApiError::from(FieldViolation::new("public_key", error)))?;
-        // Earlier releases would drop the service account ID, so omit it in older formats. The response shows what was
-        // stored.
-        let is_kept = self.backend.catalog.supports(Feature::SERVICE_ACCOUNT_IDS);
-        let service_account_id = if is_kept { request.service_account_id.into() } else { SmolStr::default() };
+        let service_account_id = request.service_account_id.into();
         let key = ApiToken {
             id: TokenId::new(request.id),
             name: request.name.into(),

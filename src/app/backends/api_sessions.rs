@@ -11,7 +11,6 @@ use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::session::authenticator::TokenLogin;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::Principal;
-use rookery_engine::store::Feature;
 use tokio::io::DuplexStream;
 
 use crate::api::error::ApiError;
@@ -43,10 +42,6 @@ impl SessionOpener for ApiSessions {
         peer: SocketAddr,
     ) -> BoxFuture<'_, Result<DuplexStream, ApiError>> {
         Box::pin(async move {
-            self.environment.catalog.until_supported(Feature::LIVE_VIEWS).await?;
-            if principal.device().is_some() {
-                self.environment.catalog.until_supported(Feature::DEVICE_VIEWS).await?;
-            }
             let (near, far) = tokio::io::duplex(BUFFER_BYTES);
             let environment = Arc::clone(&self.environment);
             let arbiter = &self.arbiters[self.next.fetch_add(1, Ordering::Relaxed) % self.arbiters.len()];

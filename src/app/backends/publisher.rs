@@ -8,7 +8,6 @@ use rookery_engine::actors::publisher::{self, PublisherError};
 use rookery_engine::domain::catalog::{Limit, Refused, Rejection};
 use rookery_engine::domain::fairness::SharedResource::CommandBytes;
 use rookery_engine::domain::principal::Principal;
-use rookery_engine::store::Feature;
 use rookery_engine::store::StoreError;
 
 use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
@@ -52,10 +51,6 @@ impl Publisher for MessagePath {
             let (bytes, max) = (properties.len(), self.0.settings.properties_bytes_max);
             if bytes > max {
                 return Err(PublishError::PropertiesTooLarge { bytes, max });
-            }
-            if bytes > 0 {
-                // Nodes of a release before MQTT 5 would store the message without its properties.
-                self.0.catalog.until_supported(Feature::MQTT_5).await.map_err(|error| not_stored(&error))?;
             }
             let message = publisher::ExternalMessage { topic, payload, properties, qos, retain };
             publisher::publish(&self.0, &principal, message).await.map_err(|error| refused(error, topic))

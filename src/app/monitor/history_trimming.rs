@@ -11,7 +11,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::memory::MemoryUse;
-use rookery_engine::store::{Feature, MemberRole, Store};
+use rookery_engine::store::{MemberRole, Store};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
@@ -54,7 +54,7 @@ pub async fn run(store: Arc<Store>, sharing: Arc<SharingMonitor>) -> Result<(), 
     let mut shortages = Shortages::default();
     loop {
         sleep(CHECK_INTERVAL).await;
-        if !store.status().borrow().is_leader() || !catalog.supports(Feature::DISCARDED_OPERATIONS) {
+        if !store.status().borrow().is_leader() {
             shortages = Shortages::default();
             continue;
         }

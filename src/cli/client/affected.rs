@@ -37,9 +37,9 @@ impl FolderGuard {
     }
 
     /// Ignores the server's refusal of a lookup that only a message needs, so that the change itself is still tried.
-    pub fn best_effort<T>(&self, lookup: Result<Option<T>, CliError>) -> Result<Option<T>, CliError> {
+    pub fn best_effort<T: Default>(&self, lookup: Result<T, CliError>) -> Result<T, CliError> {
         match lookup {
-            Err(CliError::Refused { .. }) if !self.is_strict => Ok(None),
+            Err(CliError::Refused { .. }) if !self.is_strict => Ok(T::default()),
             lookup => lookup,
         }
     }

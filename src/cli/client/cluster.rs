@@ -6,7 +6,7 @@ use std::time::Duration;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::file;
 use rookery_engine::store::{MemberIdentity, STORAGE_DIRECTORY};
-use rookery_proto::rookery::admin::v1::{self as pb, token::Role};
+use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::Client;
@@ -19,7 +19,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 impl Client {
     /// The cluster's display name if it has one, the endpoint, and the context.
     pub(crate) async fn cluster_title(&mut self) -> String {
-        let caller = self.look_up::<pb::CallerDetails>(ACCESS, "GetCaller").await;
+        let caller = self.look_up_caller().await;
         self.title_with(&caller.unwrap_or_default().cluster_name)
     }
 
@@ -37,13 +37,7 @@ impl Client {
         let Ok(Some(own)) = MemberIdentity::of(&file::expand(directory).join(STORAGE_DIRECTORY)) else {
             return;
         };
-        let Some(mut caller) = self.look_up::<pb::CallerDetails>(ACCESS, "GetCaller").await else { return };
-        // Releases before 0.10.0 report the ID only in the cluster's status, which needs a global role.
-        let role = caller.token.as_ref().map(pb::Token::role);
-        if caller.cluster_id.is_empty() && matches!(role, Some(Role::Editor | Role::Admin)) {
-            let status = self.look_up::<pb::ClusterStatus>("rookery.admin.v1.ClusterService", "GetStatus");
-            caller.cluster_id = status.await.unwrap_or_default().cluster_id;
-        }
+        let Some(caller) = self.look_up_caller().await else { return };
         if !caller.cluster_id.is_empty() && caller.cluster_id != own.cluster_id {
             note(&one_line(&format!(
                 "warning: the data directory {} belongs to another cluster; this command goes to the {}",
@@ -54,11 +48,11 @@ impl Client {
     }
 
     /// Makes one attempt that also works on a node without a quorum. A failure is left to the command's own calls.
-    async fn look_up<M: prost::Message + Default>(&mut self, service: &str, method: &str) -> Option<M> {
+    async fn look_up_caller(&mut self) -> Option<pb::CallerDetails> {
         let settings = (self.attempts, self.stale, self.warns_if_stale);
         (self.attempts, self.stale, self.warns_if_stale) = (1, true, false);
         let answer =
-            tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(self.call(service, method, json!({})))).await;
+            tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(self.call(ACCESS, "GetCaller", json!({})))).await;
         (self.attempts, self.stale, self.warns_if_stale) = settings;
         answer.ok()?.ok()?.transcode_to().ok()
     }

@@ -17,6 +17,7 @@ impl Client {
         &mut self,
         requests: impl Stream<Item = pb::ApplyRequest> + Send + 'static,
     ) -> Result<Streaming<pb::ApplyResponse>, CliError> {
+        self.check_format().await?;
         let mut service = self.fleet_service().await?;
         let answers = service.apply(self.authorized(requests)).await;
         answers.map(tonic::Response::into_inner).map_err(|status| self.failed(status))

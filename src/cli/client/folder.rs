@@ -2,7 +2,6 @@
 
 use rookery_proto::rookery::admin::v1::{self as pb, token::Role};
 use serde_json::{Value as Json, json};
-use tonic::Code;
 
 use super::Client;
 use crate::error::CliError;
@@ -50,39 +49,26 @@ impl Client {
         Ok(matches!(role, Some(Role::Auditor | Role::Viewer | Role::Reader | Role::Editor | Role::Admin)))
     }
 
-    /// The non-empty folders that the token may read; `None` if the server is older than 0.5.0.
-    pub async fn readable_folders(&mut self) -> Result<Option<Vec<pb::FolderSummary>>, CliError> {
-        if self.caller().await?.version.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(self.call_access::<pb::ListFoldersResponse>("ListFolders", json!({})).await?.folders))
+    /// The non-empty folders that the token may read.
+    pub async fn readable_folders(&mut self) -> Result<Vec<pb::FolderSummary>, CliError> {
+        Ok(self.call_access::<pb::ListFoldersResponse>("ListFolders", json!({})).await?.folders)
     }
 
-    /// The readable resources with this name or ID; `None` if the server is older than 0.5.0.
-    pub async fn matching_resources(
-        &mut self,
-        text: &str,
-    ) -> Result<Option<Vec<pb::ResourceMatch>>, CliError> {
-        if self.caller().await?.version.is_empty() {
-            return Ok(None);
-        }
+    /// The readable resources with this name or ID.
+    pub async fn matching_resources(&mut self, text: &str) -> Result<Vec<pb::ResourceMatch>, CliError> {
         let request = json!({ "name_or_id": text });
-        Ok(Some(self.call_access::<pb::ListResourcesResponse>("ListResources", request).await?.resources))
+        Ok(self.call_access::<pb::ListResourcesResponse>("ListResources", request).await?.resources)
     }
 
     /// The token's roles, and the server's release and cluster.
     pub(crate) async fn caller(&mut self) -> Result<&pb::CallerDetails, CliError> {
         if self.caller.is_none() {
-            let caller = match self.call_access("GetCaller", json!({})).await {
-                Err(error) if is_unknown_method(&error) => pb::CallerDetails::default(),
-                outcome => outcome?,
-            };
-            self.caller = Some(Box::new(caller));
+            self.caller = Some(Box::new(self.call_access("GetCaller", json!({})).await?));
         }
         Ok(self.caller.as_deref().expect("the caller was just fetched"))
     }
 
-    async fn call_access<M: prost::Message + Default>(
+    pub(super) async fn call_access<M: prost::Message + Default>(
         &mut self,
         method: &str,
         request: Json,
@@ -90,9 +76,4 @@ impl Client {
         let response = Box::pin(self.call(ACCESS, method, request)).await?;
         response.transcode_to().map_err(|error| CliError::Answer(error.to_string()))
     }
-}
-
-/// Whether the server lacks a method that needs no role. Servers deny unknown methods to all but global editors.
-pub fn is_unknown_method(error: &CliError) -> bool {
-    matches!(error, CliError::Refused { code: Code::Unimplemented | Code::PermissionDenied, .. })
 }

@@ -6,7 +6,7 @@
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
 //! [`saved_login`] stores the result of `rookery login`, and [`folder`] selects the folder of a command.
-//! [`features`] asks what the cluster supports. [`affected`] detects changes outside the selected folder.
+//! [`features`] checks the data format. [`affected`] detects changes outside the selected folder.
 //! [`cluster`] identifies the cluster at the endpoint.
 
 pub(crate) mod affected;
@@ -104,6 +104,8 @@ pub struct Client {
     /// Whether the command finds names outside the selected folder.
     pub name_search: NameSearch,
     pub(crate) guard: FolderGuard,
+    /// Whether the next call must first check that the cluster is recent enough for a change.
+    pub(crate) checks_format: bool,
     /// Whether the passwords in requests come from the generator, so that the server may store a fast hash.
     pub sends_generated_passwords: bool,
     /// The type of the device that this command creates.
@@ -153,6 +155,7 @@ impl Client {
             caller: None,
             name_search: NameSearch::SelectedFolder,
             guard: FolderGuard::default(),
+            checks_format: false,
             sends_generated_passwords: false,
             new_device_type: DeviceType::Device,
             attempts: arguments.retry,
@@ -206,6 +209,9 @@ impl Client {
         method: &str,
         request: Json,
     ) -> Result<DynamicMessage, CliError> {
+        if service != folder::ACCESS {
+            self.check_format().await?;
+        }
         let (method, message) = self.request(service, method, request)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");

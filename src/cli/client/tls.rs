@@ -16,8 +16,7 @@ use tower::Service;
 use super::trust::ServerTrust;
 use crate::error::CliError;
 
-/// Ports to try if the address has none: the default of `serve`, and that of earlier releases, where a proxy may
-/// listen.
+/// Ports to try if the address has none: the default of `serve`, and then that of a proxy.
 pub const PORTS: &[u16] = &[8443, 443];
 
 /// The port to use for `https://HOST`.

@@ -14,7 +14,7 @@ use crate::arguments::admin::{GrantArgument, OperationCommand, RolesArguments, T
 use crate::error::CliError;
 use crate::output::table::{self, CREATED_AT, Column, EXPIRES_AT, ID, LAST_USED_AT, NAME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{print_message, print_object, remark, write};
+use crate::output::{print_message, print_object, write};
 use crate::resource::Pages;
 
 const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
@@ -58,15 +58,6 @@ impl CommandContext {
                 });
                 let request = with_roles(request, roles);
                 let answer = self.add_token("AddKey", request, *expires).await?;
-                let added = Value::from_message(&answer, Spelling::Snake)?;
-                if added
-                    .get("token")
-                    .is_some_and(|token| token.text("service_account_id") != key.service_account_id)
-                {
-                    remark(
-                        "the key is valid for any issuer (iss): storing its service account requires format 3",
-                    );
-                }
                 let answer = Value::from_message(&answer, self.format.spelling())?;
                 print_object(self.format, answer.get("token").unwrap_or(&answer))
             }
@@ -102,7 +93,7 @@ impl CommandContext {
         }
     }
 
-    /// Creates a token or key. With an expiry, fails on older servers, which would create a non-expiring one.
+    /// Creates a token or key.
     async fn add_token(
         &mut self,
         method: &str,
@@ -110,7 +101,6 @@ impl CommandContext {
         expires_in_s: Option<u32>,
     ) -> Result<DynamicMessage, CliError> {
         if let Some(seconds) = expires_in_s {
-            self.client.require_release_0_3("--expires").await?;
             request["expires_in_s"] = json!(seconds);
         }
         self.client.call(TOKEN_SERVICE, method, request).await

@@ -45,15 +45,7 @@ impl CommandContext {
         ] {
             request[field] = text.as_deref().unwrap_or_default().into();
         }
-        let mut answer = self.client.call(AUDIT_SERVICE, "List", request.clone()).await?;
-        if let Some(subject) = arguments.subject.as_ref().filter(|_| entries(&answer, "records").is_empty())
-            && let Ok(id) = self.token_id(subject).await
-            && id != *subject
-        {
-            // Older servers can filter only by token ID, not by name.
-            request["subject_id"] = id.into();
-            answer = self.client.call(AUDIT_SERVICE, "List", request).await?;
-        }
+        let answer = self.client.call(AUDIT_SERVICE, "List", request).await?;
         self.note_silent_nodes(&Value::facts(&answer, self.format.spelling())?);
         let records = entries(&answer, "records");
         let records = records.iter().map(|record| Value::facts(record, self.format.spelling()));

@@ -1,7 +1,6 @@
 //! `rookery registry authority` and `rookery registry unblock`.
 
 use prost_reflect::DynamicMessage;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::Authority;
 use serde_json::json;
 
@@ -47,7 +46,6 @@ impl CommandContext {
             }
             AuthorityCommand::Revoke(arguments) => self.revoke(arguments).await,
             AuthorityCommand::ClearRevocations { name, owner } => {
-                self.client.require_feature(Feature::REVOCATION_LISTS).await?;
                 if self.needs_approval() {
                     let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
                     self.approve_for_space(&format!("delete all revocations of CA {name:?} in"), &id).await?;
@@ -76,18 +74,6 @@ impl CommandContext {
     }
 
     async fn add_authority(&mut self, arguments: &NewAuthority) -> Result<(), CliError> {
-        if arguments.name_from.is_some() || arguments.name_pattern.is_some() {
-            self.client.require_release_0_4("--name-from and --name-pattern").await?;
-        }
-        if arguments.renew_registered {
-            self.client.require_feature(Feature::REGISTERED_RENEWAL).await?;
-        }
-        if arguments.strict {
-            self.client.require_feature(Feature::STRICT_AUTHORITIES).await?;
-        }
-        if arguments.crl_file.is_some() {
-            self.client.require_feature(Feature::REVOCATION_LISTS).await?;
-        }
         let request = json!({
             "name": arguments.name,
             "certificate": certificate::read(&arguments.certificate_file)?,

@@ -114,9 +114,7 @@ impl CommandContext {
         let content = backup::verify_as_stream(BackupSource { file: plaintext, path: file }, self.formats);
         let content = content.map_err(|error| CliError::NotDone(error.to_string()))?;
         if arguments.queues && content.queues.is_none() {
-            return Err(CliError::NotDone(
-                "the node runs an older release that cannot back up queues".to_owned(),
-            ));
+            return Err(CliError::NotDone("the backup lacks the queues".to_owned()));
         }
         if let Some(scratch) = &scratch {
             copy_or_seal(scratch, secret, target.file()).map_err(using(file))?;

@@ -18,7 +18,7 @@ pub(super) const CREDENTIALS: &str = "rookery.devices.v1.CredentialService";
 const PAGE_MAX: u32 = 1000;
 
 pub(super) const SUBJECT: Column = Column::new("SUBJECT", "subject").place(1);
-pub(super) const EXPIRY: Column = Column::new("ENDS", "ends_time").on_terminal("EXPIRES AT");
+pub(super) const EXPIRY: Column = Column::new("EXPIRES AT", "ends_time");
 const FINGERPRINT: Column = Column::new("FINGERPRINT", "fingerprint").whole();
 const ISSUER: Column = Column::new("ISSUER", "issuer").place(4);
 const LAST_USED: Column = Column::new("LAST USED", "last_used_time").place(2);
@@ -86,11 +86,8 @@ impl CommandContext {
             Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", json!({ "entity_id": id }));
         let summaries = match pages.take(&mut self.client, u32::MAX, PAGE_MAX).await {
             Ok((summaries, _)) => summaries,
-            // Omit the details if the server or the cluster's data format is too old, or the token lacks permission.
-            Err(CliError::Refused {
-                code: Code::Unimplemented | Code::FailedPrecondition | Code::PermissionDenied,
-                ..
-            }) => Vec::new(),
+            // Omit the details if the token lacks permission.
+            Err(CliError::Refused { code: Code::PermissionDenied, .. }) => Vec::new(),
             Err(error) => return Err(error),
         };
         let summaries = summaries.iter().map(|summary| Value::facts(summary, spelling));

@@ -47,14 +47,6 @@ impl Entries {
     fn remove(field: &'static str, keys: &[String]) -> Self {
         Self { field, keys: keys.to_vec(), set: Map::new() }
     }
-
-    /// The value of the field after this change, given its present value.
-    fn applied_to(&self, present: &Json) -> Json {
-        let mut whole = present.as_object().cloned().unwrap_or_default();
-        self.keys.iter().for_each(|key| drop(whole.remove(key)));
-        whole.extend(self.set.clone());
-        Json::Object(whole)
-    }
 }
 
 impl Changes {
@@ -80,14 +72,6 @@ impl Changes {
         request.insert(kind.id_field.to_owned(), json!(id));
         request.insert("update_mask".to_owned(), json!(mask));
         Json::Object(request)
-    }
-
-    /// Converts entry changes to whole-field replacements, based on the current resource.
-    fn with_whole_fields(mut self, present: &Json) -> Self {
-        for entries in std::mem::take(&mut self.entries) {
-            self.set(entries.field, Some(entries.applied_to(&present[entries.field])));
-        }
-        self
     }
 }
 
@@ -203,7 +187,7 @@ impl CommandContext {
         no_wait: bool,
     ) -> Result<DynamicMessage, CliError> {
         if let Some(id) = &credentials.id {
-            self.choose_id(id).await?;
+            self.client.set_resource_id(id)?;
         }
         let mut certificates = Vec::new();
         for path in &credentials.certificate_files {
@@ -242,12 +226,6 @@ impl CommandContext {
             next::after_create(&self.arguments, kind, &created, password.as_ref());
         }
         Ok(result)
-    }
-
-    /// Applies `--id`.
-    async fn choose_id(&mut self, id: &str) -> Result<(), CliError> {
-        self.client.set_resource_id(id)?;
-        self.client.require_chosen_ids().await
     }
 
     /// Prints a result, with a generated password as its last field.
@@ -291,17 +269,7 @@ impl CommandContext {
             return Err(CliError::NothingToChange(flags));
         }
         let id = kind.id_of(&mut self.client, reference).await?;
-        let updated = self.client.change(kind.service, "Update", changes.request(kind, &id), no_wait).await;
-        let result = match updated {
-            Err(error) if !changes.entries.is_empty() && error.is_about("update_mask") => {
-                // Older servers can only replace whole fields.
-                let present = kind.find(&mut self.client, &Reference::Id(id.clone())).await?;
-                let present = json!(Value::from_message(&present, Spelling::Snake)?);
-                let request = changes.with_whole_fields(&present).request(kind, &id);
-                self.client.change(kind.service, "Update", request, no_wait).await?
-            }
-            outcome => outcome?,
-        };
+        let result = self.client.change(kind.service, "Update", changes.request(kind, &id), no_wait).await?;
         print_message(self.format, &result)
     }
 
@@ -402,17 +370,11 @@ mod tests {
     #[test]
     fn log_options_that_are_not_given_stay() {
         // Regression: `registry update r --min-log-level warn` erased the log group.
-        let changed = |present: Json, given: Json| {
-            changed_log_options(given.as_object().cloned().unwrap_or_default()).applied_to(&present)
-        };
-        let group = json!({ "log_group_id": "ckg1", "min_level": "WARN" });
-        let louder = json!({ "log_group_id": "ckg1", "min_level": "DEBUG" });
-        assert_eq!(changed(group.clone(), json!({ "min_level": "DEBUG" })), louder);
-        let off = json!({ "log_group_id": "ckg1", "min_level": "WARN", "disabled": true });
-        assert_eq!(changed(group, json!({ "disabled": true })), off);
-        let folder = json!({ "folder_id": "b1g", "min_level": "WARN" });
-        assert_eq!(changed(off, json!({ "folder_id": "b1g" })), folder, "one destination, and on again");
-        assert_eq!(changed(Json::Null, json!({ "disabled": true })), json!({ "disabled": true }));
+        let keys = |given: Json| changed_log_options(given.as_object().cloned().unwrap_or_default()).keys;
+        assert_eq!(keys(json!({ "min_level": "DEBUG" })), ["min_level"]);
+        assert_eq!(keys(json!({ "disabled": true })), ["disabled"]);
+        let of_destination = ["disabled", "folder_id", "log_group_id"];
+        assert_eq!(keys(json!({ "folder_id": "b1g" })), of_destination, "one destination, and on again");
     }
 
     #[test]
@@ -423,11 +385,5 @@ mod tests {
         let request = changes.request(&DEVICE, "are1");
         assert_eq!(request["update_mask"], json!(["topic_aliases.`a.b/``c`", "labels.`x`"]));
         assert_eq!(request["topic_aliases"], json!({ "a.b/`c": "$devices/{id}" }));
-        let present = json!({ "labels": { "x": "1", "y": "2" } });
-        let whole = changes.with_whole_fields(&present).request(&DEVICE, "are1");
-        assert_eq!(
-            (&whole["labels"], &whole["update_mask"]),
-            (&json!({ "y": "2" }), &json!(["labels", "topic_aliases"]))
-        );
     }
 }

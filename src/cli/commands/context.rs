@@ -185,7 +185,7 @@ async fn identity(arguments: &ClientArguments) -> Result<Vec<(&'static str, Valu
         role => role.as_str_name().to_ascii_lowercase().replace('_', "-"),
     };
     let grants = token.grants.iter().map(|it| Value::Text(format!("{}={}", it.folder_id, role(it.role()))));
-    let folders = client.readable_folders().await?.unwrap_or_default();
+    let folders = client.readable_folders().await?;
     Ok(vec![
         ("folder_id", Value::Text(client.folder_id().await?)),
         ("cluster_name", Value::Text(caller.cluster_name)),

@@ -1,6 +1,5 @@
 //! `rookery device`.
 
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1::ListDeviceSummariesResponse;
 use serde_json::{Map, json};
 
@@ -96,11 +95,7 @@ impl CommandContext {
     async fn create_device(&mut self, arguments: &CreateDeviceArguments) -> Result<(), CliError> {
         let aliases = pairs::parse(FLAG, &arguments.topic_aliases)?;
         let registry_id = REGISTRY.id_of(&mut self.client, &arguments.registry.reference()).await?;
-        if arguments.device_type.is_application() {
-            // An older server would ignore the type, and grant a device's permissions.
-            self.client.require_feature(Feature::APPLICATIONS).await?;
-            self.client.new_device_type = arguments.device_type;
-        }
+        self.client.new_device_type = arguments.device_type;
         let mut request = Map::new();
         request.insert("registry_id".to_owned(), json!(registry_id));
         insert(&mut request, "name", arguments.positional_name.as_ref().or(arguments.name.as_ref()));

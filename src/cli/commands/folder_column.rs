@@ -55,7 +55,7 @@ impl CommandContext {
 
     /// The folder of each registry or broker; `None` if the caller sees only one folder.
     async fn folders_of(&mut self, spaces: BTreeSet<String>) -> Option<HashMap<String, String>> {
-        self.client.readable_folders().await.ok()?.filter(|folders| folders.len() > 1)?;
+        self.client.readable_folders().await.ok().filter(|folders| folders.len() > 1)?;
         let lookups = stream::iter(spaces).map(|id| {
             let mut client = self.client.clone();
             async move { (client.matching_resources(&id).await, id) }
@@ -63,7 +63,7 @@ impl CommandContext {
         let (mut lookups, mut folders) = (lookups.buffer_unordered(CONCURRENT_LOOKUPS_MAX), HashMap::new());
         while let Some((matches, id)) = lookups.next().await {
             let found = matches
-                .ok()??
+                .ok()?
                 .into_iter()
                 .find(|it| it.id == id && SPACES.iter().any(|kind| kind.word == it.kind));
             folders.extend(found.map(|found| (id, found.folder_id)));

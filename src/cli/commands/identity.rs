@@ -8,7 +8,6 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::domain::identity::NO_AUDIENCE_WARNING;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::{file, text};
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::identity::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
@@ -73,7 +72,6 @@ impl CommandContext {
                     request["shared_secret"] =
                         json!({ "value": *self.read_secret(path, "Shared secret: ").await? });
                     request["allow_short_secret"] = json!(allow_short_secret);
-                    self.client.require_feature(Feature::SHARED_SECRETS).await?;
                 }
                 if *no_tls {
                     request["tls"] = json!(false);
@@ -139,7 +137,6 @@ impl CommandContext {
                 }
                 if *status_only {
                     request["status_only"] = json!(true);
-                    self.client.require_feature(Feature::STATUS_ONLY_AUTHENTICATORS).await?;
                 }
                 self.create_identity(AUTHENTICATORS, request).await
             }
@@ -213,7 +210,6 @@ impl CommandContext {
         let registry = REGISTRY.id_of(&mut self.client, &devices.owner.reference()).await?;
         let mut settings = json!({ "registry": registry, "admit": devices.admit });
         if devices.connects_as != "device" {
-            self.client.require_feature(Feature::APPLICATIONS).await?;
             settings["as"] = json!(devices.connects_as);
         }
         Ok(settings)

@@ -203,7 +203,7 @@ impl CommandContext {
         if self.is_removed(node).await {
             return Ok(());
         }
-        // `RemoveMember` rejects an empty name, and older releases ignore the ID.
+        // `RemoveMember` rejects an empty name.
         let request = json!({ "node": node.name, "node_id": node.id });
         loop {
             match self.client.call(CLUSTER, "RemoveMember", request.clone()).await {

@@ -84,9 +84,7 @@ impl CommandContext {
         if !list.all_folders {
             return Ok(vec![self.client.folder_id().await?]);
         }
-        let unsupported =
-            || CliError::NotDone("the server runs an older release without --all-folders".to_owned());
-        Ok(folders_with(kind, self.client.readable_folders().await?.ok_or_else(unsupported)?))
+        Ok(folders_with(kind, self.client.readable_folders().await?))
     }
 
     /// Adds the folder to a row of `--all-folders`. The API's devices have no such field.
@@ -109,8 +107,7 @@ impl CommandContext {
         }
         let selected = self.client.folder_id().await?;
         // The list is already printed, so a failure here must not fail the command.
-        let mut others =
-            folders_with(kind, self.client.readable_folders().await.ok().flatten().unwrap_or_default());
+        let mut others = folders_with(kind, self.client.readable_folders().await.unwrap_or_default());
         others.retain(|folder| *folder != selected);
         if !others.is_empty() {
             let print =

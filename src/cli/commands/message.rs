@@ -151,7 +151,6 @@ impl CommandContext {
         let message = Value::from_message(&dynamic(&message)?, Spelling::Snake)?;
         let request = json!({ "entity_id": id, "message": message });
         let answer = self.client.call(MESSAGES, "Publish", request).await?;
-        // Older servers set neither `stored` nor `delivered`.
         let answer = Value::from_message(&answer, Spelling::Snake)?;
         let is_not = |field| answer.get(field) == Some(&Value::Bool(false));
         Ok(match (is_not("stored"), is_not("delivered"), arguments.retain) {
@@ -200,9 +199,6 @@ impl CommandContext {
                 clap::Error::raw(ErrorKind::MissingRequiredArgument, rule).exit()
             }
         };
-        if device.is_some() {
-            self.client.require_release_0_3("the device to follow").await?;
-        }
         let publisher_id = self.id_if_given(ENTITIES, arguments.publisher.as_ref()).await?;
         let client_id = arguments.client_id.clone().unwrap_or_default();
         let request = json!({
@@ -233,11 +229,6 @@ impl CommandContext {
             let message = answer.get_field_by_name("message").filter(|_| answer.has_field_by_name("message"));
             let Some(message) = message.as_deref().and_then(Field::as_message) else { continue };
             let fields: Message = typed(message)?;
-            let differs = |wanted: &str, found: &str| !wanted.is_empty() && wanted != found;
-            if differs(&publisher_id, &fields.publisher_id) || differs(&client_id, &fields.client_id) {
-                let problem = "the server runs an older release, which cannot filter by publisher";
-                return Err(CliError::NotDone(problem.to_owned()));
-            }
             let prefix = if names_publisher { publisher_prefix(&fields) } else { String::new() };
             if !write_bytes(&[prefix.into_bytes(), self.shown(message, &print)?].concat())? {
                 break;

@@ -31,7 +31,7 @@ const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::new("OF", "space_name").on_terminal("OWNER").place(1),
+    Column::new("OWNER", "space_name").place(1),
     Column::new("STATE", "state"),
     Column::new("WAITING", "waiting"),
     Column::new("OLDEST", "oldest"),
@@ -361,12 +361,8 @@ impl CommandContext {
     pub(super) async fn output_findings(&mut self) -> Result<OutputFindings, CliError> {
         let list: pb::ListOutputsResponse = match self.client.call(OUTPUTS, "List", json!({})).await {
             Ok(answer) => typed(&answer)?,
-            // Older releases have no outputs, and return PERMISSION_DENIED for unknown methods unless the caller is an
-            // editor.
-            Err(CliError::Refused {
-                code: tonic::Code::Unimplemented | tonic::Code::PermissionDenied,
-                ..
-            }) => {
+            // A token without a role for outputs still gets the rest of the status.
+            Err(CliError::Refused { code: tonic::Code::PermissionDenied, .. }) => {
                 return Ok(OutputFindings::default());
             }
             Err(error) => return Err(error),

@@ -52,7 +52,7 @@ const VERIFIED_COLUMNS: &[Column] = &[
 
 const RECOVERED_COLUMNS: &[Column] = &[
     Column::new("PARTITION", "number"),
-    Column::new("GOES ON FROM", "survivor").on_terminal("RECOVERED FROM"),
+    Column::new("RECOVERED FROM", "survivor"),
     Column::new("LOST REPLICAS", "lost"),
     Column::new("SESSIONS", "sessions"),
 ];

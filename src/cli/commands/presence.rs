@@ -21,10 +21,10 @@ pub(super) const STATUS: &str = "rookery.fleet.v1.StatusService";
 const ENTRIES_MAX: u32 = 1000;
 
 const REFUSED_COLUMNS: &[Column] = &[
-    Column::new("LAST TRY", "at").on_terminal("LAST ATTEMPT").place(2),
-    Column::new("TRIES", "attempts").on_terminal("ATTEMPTS").place(3),
+    Column::new("LAST ATTEMPT", "at").place(2),
+    Column::new("ATTEMPTS", "attempts").place(3),
     Column::new("ADDRESS", "address"),
-    Column::new("LOGIN", "login").on_terminal("USERNAME"),
+    Column::new("USERNAME", "login"),
     Column::new("CLIENT ID", "client_id").place(5),
     Column::new("PROBLEM", "problem"),
     Column::new("CERTIFICATE", "fingerprint").whole().place(4),

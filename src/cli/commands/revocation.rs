@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_engine::input::crl::{self, CRL_FILE_BYTES_MAX, CrlFileError};
 use rookery_engine::input::file;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{RevocationSummary, RevokeCertificatesResponse};
 use serde_json::json;
 use tonic::Code;
@@ -26,7 +25,6 @@ pub(super) const AUTHORITIES: &str = "rookery.devices.v1.AuthorityService";
 impl CommandContext {
     pub(super) async fn revoke(&mut self, arguments: &RevokeArguments) -> Result<(), CliError> {
         let crl = read_lists(&arguments.crl_file)?;
-        self.client.require_feature(Feature::REVOCATION_LISTS).await?;
         let request = json!({
             "registry_id": REGISTRY.id_of(&mut self.client, &arguments.owner.reference()).await?,
             "name": arguments.name,

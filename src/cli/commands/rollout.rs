@@ -116,10 +116,6 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         spec["where"] = json!(selector);
         spec["bulk"] = json!(true);
-        // Release 0.5.0 ignores `bulk`, and needs the settings that it implies.
-        spec["waves"] = json!(["100%"]);
-        spec["watch"] = json!("0s");
-        spec["failures_max"] = json!("100%");
         let name = format!("{kind}-{:012x}", rand::random::<u64>() >> 16);
         let request = json!({ "name": name, "spec": spec, "dry_run": is_dry_run });
         let mut answer = self.call_start(&registry, request).await?;

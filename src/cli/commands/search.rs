@@ -4,7 +4,6 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::domain::amount::{self, TIME_UNITS};
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::plain_text;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 
@@ -51,12 +50,6 @@ impl CommandContext {
             Some(reference) => REGISTRY.id_allowing_stale(&mut self.client, &reference).await?,
             None => String::new(),
         };
-        if arguments.condition.is_some() || arguments.count_by.is_some() {
-            self.client.require_release_0_3("--where and --count-by").await?;
-        }
-        if arguments.device_type.is_some_and(DeviceType::is_application) {
-            self.client.require_feature(Feature::APPLICATIONS).await?;
-        }
         let request = json!({
             "type": arguments.device_type.map_or("", DeviceType::as_str),
             "search": arguments.text.as_deref().unwrap_or_default(),
@@ -184,7 +177,7 @@ fn summary_columns(rows: &[Value], extra_columns: &[Column]) -> Vec<Column> {
     columns
 }
 
-/// Whether the `type` in a response is that of a user or service. An older server sends no type.
+/// Whether the `type` in a response is that of a user or service.
 pub(super) fn is_application(device_type: &str) -> bool {
     device_type.parse().is_ok_and(DeviceType::is_application)
 }

@@ -146,15 +146,8 @@ impl CommandContext {
         });
         let answer = self.client.call(SESSIONS, "List", request).await?;
         let found: pb::ListSessionsResponse = typed(&answer)?;
-        if found.sessions.iter().any(|session| session.traffic.is_none()) {
-            return Err(CliError::NotDone(
-                "the server runs an older release without traffic counters".to_owned(),
-            ));
-        }
         for node in found.silent_nodes {
-            note(&format!(
-                "note: {node} is not responding, or runs an older release: its sessions are missing"
-            ));
+            note(&format!("note: {node} is not responding: its sessions are missing"));
         }
         self.print_flattened(TRAFFIC_COLUMNS, &entries(&answer, "sessions")).await?;
         if self.format == Format::Text {
@@ -169,12 +162,6 @@ impl CommandContext {
     async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {
         let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
         let sessions = found.iter().map(typed).collect::<Result<Vec<pb::Session>, _>>()?;
-        // Older servers ignore the `offline` filter and list connected clients.
-        if sessions.iter().any(|session| session.persistence.is_none()) {
-            return Err(CliError::NotDone(
-                "the server runs an older release without persistent sessions".to_owned(),
-            ));
-        }
         note_unknown_queues(sessions);
         self.print_flattened(OFFLINE_COLUMNS, &found).await?;
         if more {

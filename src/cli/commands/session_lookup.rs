@@ -137,13 +137,9 @@ impl CommandContext {
         request["page_size"] = PAGE_MAX.into();
         match device {
             Some(id) => request["entity_id"] = id.into(),
-            // Older servers know only the prefix.
-            None => {
-                ["client_id", "client_id_prefix"].into_iter().for_each(|field| request[field] = text.into())
-            }
+            None => request["client_id"] = text.into(),
         }
-        let mut found: pb::ListSessionsResponse = typed(&self.client.call(SESSIONS, "List", request).await?)?;
-        found.sessions.retain(|session| device.is_some() || session.client_id == text);
+        let found: pb::ListSessionsResponse = typed(&self.client.call(SESSIONS, "List", request).await?)?;
         Ok(found.sessions)
     }
 }

@@ -34,7 +34,6 @@ impl CommandContext {
             let text = "--disconnect-expired-certificates needs --reject-expired-certificates";
             return Err(CliError::NotDone(text.to_owned()));
         }
-        self.check_server_supports(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
         match settings_request(refused_publish, arguments.sessions, registry) {
@@ -74,7 +73,6 @@ impl CommandContext {
         retained: Option<bool>,
         registry: &RegistrySettings,
     ) -> Result<(), CliError> {
-        self.check_server_supports(registry).await?;
         let settings = settings_request(arguments.refused_publish, arguments.sessions, registry);
         if retained.is_none() && settings.is_none() {
             return self.update_in_folder(kind, arguments).await;
@@ -95,19 +93,6 @@ impl CommandContext {
             return self.update_in_folder(kind, arguments).await;
         }
         self.print_spaces(kind, &[Reference::Id(id)]).await
-    }
-
-    async fn check_server_supports(&mut self, settings: &RegistrySettings) -> Result<(), CliError> {
-        if settings.mailbox_s.is_some_and(|seconds| seconds > 0) {
-            self.client.require_release_0_3("--mailbox").await?;
-        }
-        if settings.reject_expired_certificates == Some(true) {
-            self.client.require_release_0_4("--reject-expired-certificates").await?;
-        }
-        if let Some(feature) = settings.newest_feature() {
-            self.client.require_feature(feature).await?;
-        }
-        Ok(())
     }
 
     async fn update_settings(&mut self, id: &str, mut request: Json) -> Result<(), CliError> {
@@ -145,7 +130,7 @@ impl CommandContext {
         Ok(space)
     }
 
-    /// Fetches settings. `None` on older servers, and for auditors, who may read only the Yandex API's fields.
+    /// Fetches settings. `None` for auditors, who may read only the Yandex API's fields.
     async fn setting(
         &mut self,
         service: &str,
@@ -154,7 +139,7 @@ impl CommandContext {
     ) -> Result<Option<DynamicMessage>, CliError> {
         match self.client.call(service, method, request).await {
             Ok(answer) => Ok(Some(answer)),
-            Err(CliError::Refused { code: Code::Unimplemented | Code::PermissionDenied, .. }) => Ok(None),
+            Err(CliError::Refused { code: Code::PermissionDenied, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

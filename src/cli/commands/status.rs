@@ -98,15 +98,10 @@ impl CommandContext {
         let flow =
             MessageRates::between(nodes(&before), nodes(&status).iter(), begun.elapsed().as_secs_f64());
         // Fetch the client counts last, so that they are at least as recent as the node status.
-        let fleet = match self.client.call(CLUSTER, "GetFleet", json!({})).await {
-            Ok(fleet) => Some(Value::facts(&fleet, Spelling::Snake)?),
-            // Older releases have neither this method nor message counters.
-            Err(CliError::Refused { code: tonic::Code::Unimplemented, .. }) => None,
-            Err(error) => return Err(error),
-        };
+        let fleet = Value::facts(&self.client.call(CLUSTER, "GetFleet", json!({})).await?, Spelling::Snake)?;
         let outputs = self.output_findings().await?;
         let report = self.warning_report().await?;
-        let summary = Summary { status: &status, fleet: fleet.map(|fleet| (fleet, flow)), outputs, report };
+        let summary = Summary { status: &status, fleet, flow, outputs, report };
         match self.format {
             Format::Text => write(&summary.text(terminal::width().unwrap_or(WIDTH)))?,
             format => print_object(format, &summary.object(format.spelling()))?,
@@ -125,8 +120,9 @@ impl CommandContext {
 
 struct Summary<'a> {
     status: &'a Value,
-    /// Client counts and message rates, if the server reports them.
-    fleet: Option<(Value, MessageRates)>,
+    /// The client counts.
+    fleet: Value,
+    flow: MessageRates,
     outputs: OutputFindings,
     report: WarningReport,
 }
@@ -233,31 +229,30 @@ impl Summary<'_> {
         }
         let leader = Some(self.status.text("leader")).filter(|leader| !leader.is_empty()).unwrap_or("none");
         say("nodes", &format!("{} of {} serving, leader {leader}", self.serving(), nodes(self.status).len()));
-        if let Some((fleet, flow)) = &self.fleet {
-            for kind in KINDS {
-                let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
-                if matches!(kind, "devices" | "registries") || count("total") > 0 {
-                    let (total, last) = (count("total"), count("last_online"));
-                    // Piped output keeps the label that scripts parse.
-                    let label =
-                        if kind == "registries" && terminal::width().is_some() { "backends" } else { kind };
-                    match fleet.text("stale_since") {
-                        "" => say(label, &format!("{} of {total} online", count("online"))),
-                        since => say(
-                            label,
-                            &format!(
-                                "{total}, presence unknown since {} UTC; last count: {last}",
-                                seconds(since)
-                            ),
+        let (fleet, flow) = (&self.fleet, &self.flow);
+        for kind in KINDS {
+            let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
+            if matches!(kind, "devices" | "registries") || count("total") > 0 {
+                let (total, last) = (count("total"), count("last_online"));
+                // Piped output keeps the label that scripts parse.
+                let label =
+                    if kind == "registries" && terminal::width().is_some() { "backends" } else { kind };
+                match fleet.text("stale_since") {
+                    "" => say(label, &format!("{} of {total} online", count("online"))),
+                    since => say(
+                        label,
+                        &format!(
+                            "{total}, presence unknown since {} UTC; last count: {last}",
+                            seconds(since)
                         ),
-                    }
+                    ),
                 }
             }
-            if let Some(silent @ 1..) = fleet.number("silent_devices") {
-                say("silent", &format!("{}: rookery device find --where silent", counted(silent, "device")));
-            }
-            say("messages", &format!("{}/s in, {}/s out", flow.received, flow.sent));
         }
+        if let Some(silent @ 1..) = fleet.number("silent_devices") {
+            say("silent", &format!("{}: rookery device find --where silent", counted(silent, "device")));
+        }
+        say("messages", &format!("{}/s in, {}/s out", flow.received, flow.sent));
         if let Some(queues) = health::queues(self.status) {
             say("queues", &queues);
         }
@@ -288,22 +283,18 @@ impl Summary<'_> {
             ("nodes", Value::Object(of_nodes)),
             ("connections", number(self.connections())),
         ];
-        if let Some((fleet, _)) = &self.fleet {
-            fields.extend(KINDS.map(|kind| (kind, fleet.get(kind).cloned().unwrap_or(Value::Null))));
-            fields.push(("silent_devices", number(fleet.number("silent_devices").unwrap_or(0))));
-            fields.extend(
-                fleet
-                    .get("stale_since")
-                    .filter(|it| **it != Value::Null)
-                    .map(|it| ("stale_since", it.clone())),
-            );
-        }
+        let fleet = &self.fleet;
+        fields.extend(KINDS.map(|kind| (kind, fleet.get(kind).cloned().unwrap_or(Value::Null))));
+        fields.push(("silent_devices", number(fleet.number("silent_devices").unwrap_or(0))));
+        fields.extend(
+            fleet.get("stale_since").filter(|it| **it != Value::Null).map(|it| ("stale_since", it.clone())),
+        );
         if !self.outputs.unserved_exports.is_empty() {
             fields.push(("unserved_exports", texts(self.outputs.unserved_exports.clone())));
         }
         fields.extend(self.report.gap.clone().map(|gap| ("warnings_incomplete", Value::Text(gap))));
         fields.extend(health::next_step(self.status).map(|step| ("next", Value::Text(step))));
-        let flow = self.fleet.iter().flat_map(|(_, flow)| flow.fields(spelling));
+        let flow = self.flow.fields(spelling);
         Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(flow).collect())
     }
 }
@@ -318,7 +309,8 @@ mod tests {
         let flow = MessageRates { received: 12.5, sent: 300.0 };
         Summary {
             status,
-            fleet: Some((serde_json::from_str(fleet).unwrap(), flow)),
+            fleet: serde_json::from_str(fleet).unwrap(),
+            flow,
             outputs: OutputFindings::default(),
             report: WarningReport::default(),
         }
@@ -361,7 +353,7 @@ mod tests {
             serde_json::from_str(r#"{"leader":"n1","nodes":[{"name":"n1","state":"leader"}]}"#).unwrap();
         let mut summary = summary(&status);
         assert!(!summary.text(80).contains("silent"));
-        summary.fleet.as_mut().unwrap().0 = serde_json::from_str(r#"{"silent_devices":2}"#).unwrap();
+        summary.fleet = serde_json::from_str(r#"{"silent_devices":2}"#).unwrap();
         let text = summary.text(80);
         assert!(text.starts_with("healthy      no problems found\n"), "{text}");
         assert!(text.contains("silent       2 devices: rookery device find --where silent\n"), "{text}");

@@ -42,9 +42,7 @@ impl CommandContext {
             }
             let response: pb::TraceResponse = typed(&answer)?;
             for node in response.silent_nodes.iter().filter(|node| !silent_nodes.contains(*node)) {
-                note(&format!(
-                    "note: {node} is not responding, or runs an older release: its clients are not traced"
-                ));
+                note(&format!("note: {node} is not responding: its clients are not traced"));
             }
             silent_nodes = response.silent_nodes;
             for event in entries(&answer, "events") {

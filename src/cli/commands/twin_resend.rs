@@ -1,7 +1,6 @@
 //! `rookery twin resend`.
 
 use rookery_engine::domain::plain_text::one_line;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::ResendResponse;
 use serde_json::{Value as Json, json};
 
@@ -17,7 +16,6 @@ impl CommandContext {
     pub(super) async fn resend_configs(&mut self, arguments: &ResendTwin) -> Result<(), CliError> {
         let ResendTwin { device, parts, bulk } = arguments;
         bulk.check().unwrap_or_else(|error| error.exit());
-        self.client.require_feature(Feature::RESENT_CONFIGS).await?;
         let total = if let Some((registry, selector)) = bulk.selection() {
             let id = REGISTRY.id_of(&mut self.client, &registry).await?;
             let request =

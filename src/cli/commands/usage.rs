@@ -110,7 +110,7 @@ impl CommandContext {
     /// An empty folder may be misspelled. This is not an error, because quotas can precede a folder's first resource.
     async fn warn_if_folder_is_empty(&mut self, folder: &str) {
         const EDITS_MAX: usize = 2;
-        let Ok(Some(folders)) = self.client.readable_folders().await else { return };
+        let Ok(folders) = self.client.readable_folders().await else { return };
         let closest = folders.iter().map(|known| (strsim::osa_distance(&known.id, folder), &known.id)).min();
         let advice = match closest {
             Some((0, _)) => return,

@@ -112,9 +112,7 @@ fn is_transient(error: &CliError) -> bool {
 
 /// Returns how many nodes may fail, or the reason to keep waiting.
 fn judge(status: &pb::ClusterStatus, allow_no_redundancy: bool) -> Result<u32, String> {
-    let Some(spare) = status.survives_node_losses else {
-        return Err("the answering node is older than 0.4.0 and cannot tell; ask an upgraded node".to_owned());
-    };
+    let spare = status.survives_node_losses();
     let queues = status.queues.clone().unwrap_or_default();
     if spare > 0 && queues.starting == 0 && queues.moving == 0 {
         return Ok(spare);
@@ -198,11 +196,9 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_learner_does_not_block_and_an_older_node_is_not_trusted() {
+    fn a_dead_learner_does_not_block() {
         let mut status = status(&["voter", "voter", "voter", "learner"], 1);
         status.nodes[3].problems.push(pb::NodeProblem { critical: true, ..Default::default() });
         assert_eq!(judge(&status, false), Ok(1));
-        status.survives_node_losses = None;
-        assert!(judge(&status, true).unwrap_err().contains("older than 0.4.0"));
     }
 }

@@ -35,14 +35,7 @@ impl CommandContext {
         let answer = match self.client.call(STATUS, "ListWarnings", json!({})).await {
             Ok(answer) => answer,
             Err(error) => {
-                let gap = match error {
-                    // Older releases return PERMISSION_DENIED for unknown methods unless the caller is an editor.
-                    CliError::Refused {
-                        code: tonic::Code::Unimplemented | tonic::Code::PermissionDenied,
-                        ..
-                    } => "the server runs an older release, which reports no warnings".to_owned(),
-                    error => format!("cannot list warnings: {error}"),
-                };
+                let gap = format!("cannot list warnings: {error}");
                 return Ok(WarningReport { gap: Some(gap), ..WarningReport::default() });
             }
         };

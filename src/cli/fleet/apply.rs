@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
-use rookery_proto::rookery::outputs::v1::output::Target;
 
 use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, Supplement};
@@ -41,21 +39,6 @@ impl CommandContext {
         }
         if fleet.errors.count() == 0 {
             super::folders::check(&mut self.client, &fleet.objects).await?;
-            self.require_features_of(&fleet.objects).await?;
-        }
-        if fleet.lists_issuers || fleet.lists_authenticators {
-            self.client.require_identity_support().await?;
-            if let Some(feature) =
-                fleet.objects.iter().filter_map(Object::identity_feature).max_by_key(|it| it.format)
-            {
-                self.client.require_feature(feature).await?;
-            }
-        }
-        if fleet.errors.count() == 0 && arguments.no_revive {
-            self.client.require_feature(Feature::REMOVAL_RECORDS).await?;
-        }
-        if fleet.errors.count() == 0 && !arguments.keep_labels.is_empty() {
-            self.client.require_feature(Feature::KEPT_LABELS).await?;
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
@@ -175,38 +158,6 @@ impl CommandContext {
         let noun = if count == 1 { "error" } else { "errors" };
         Err(CliError::NotDone(format!("{count} {noun}; nothing was changed")))
     }
-
-    /// Fails if the cluster is too old for a key of the objects, because an older server would silently ignore the key.
-    async fn require_features_of(&mut self, objects: &[Object]) -> Result<(), CliError> {
-        if objects.iter().any(Object::has_certificate_rules) {
-            self.client
-                .require_release_0_4("name_from, name_pattern and reject_expired_certificates")
-                .await?;
-        }
-        if objects.iter().any(Object::needs_newer_server) {
-            self.client.require_release_0_3("mailbox, authorities, and disabled of a device").await?;
-        }
-        let features = [
-            objects.iter().filter_map(Object::settings_feature).max_by_key(|it| it.format),
-            objects.iter().any(Object::has_applications).then_some(Feature::APPLICATIONS),
-            objects.iter().any(Object::renews_registered).then_some(Feature::REGISTERED_RENEWAL),
-            objects.iter().any(Object::has_strict_authority).then_some(Feature::STRICT_AUTHORITIES),
-            objects.iter().any(is_child_output).then_some(Feature::CHILD_OUTPUTS),
-            objects.iter().any(is_output_of_0_9).then_some(Feature::OUTPUT_SETTINGS_0_9),
-        ];
-        for feature in features.into_iter().flatten() {
-            self.client.require_feature(feature).await?;
-        }
-        Ok(())
-    }
-}
-
-fn is_output_of_0_9(object: &Object) -> bool {
-    matches!(object.message.other(), Some(Message::Output(output)) if output.has_fields_of_0_9())
-}
-
-fn is_child_output(object: &Object) -> bool {
-    matches!(object.message.other(), Some(Message::Output(it)) if matches!(it.target, Some(Target::Child(_))))
 }
 
 /// Hashes new passwords and saves those that were generated here.
@@ -227,7 +178,7 @@ fn prepare(
         let logins = planned.changes.iter().filter_map(|answer| Some((answer.object?, answer.id.as_str())));
         secrets::write(path, passwords, objects, &logins.collect())?;
     }
-    let hashes = secrets::hash(passwords, planned.accepts_fast_hashes, &ProgressLine::new())?;
+    let hashes = secrets::hash(passwords, &ProgressLine::new())?;
     Ok(Supplement { hashes, new_ids })
 }
 

@@ -7,7 +7,6 @@ use pb::fleet_object::Object as Message;
 use rookery_engine::domain::hex;
 use rookery_engine::domain::log_options::LogLevel;
 use rookery_engine::input::file;
-use rookery_engine::store::features::FORMAT_9;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::outputs::v1::Output;
 use rookery_proto::rookery::outputs::v1::output::Target;
@@ -42,11 +41,7 @@ impl CommandContext {
             Some(folder) => folder.clone(),
             None => self.client.only_folder().await?.unwrap_or_default(),
         };
-        let request = pb::ExportRequest {
-            folder_id,
-            without_passwords: arguments.without_passwords,
-            known_format: FORMAT_9,
-        };
+        let request = pb::ExportRequest { folder_id, without_passwords: arguments.without_passwords };
         let mut objects = self.client.export(request).await?;
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
         let (progress, mut count) = (ProgressLine::new(), 0);
@@ -327,7 +322,7 @@ fn disabled(disabled: Option<bool>) -> Field {
     (disabled == Some(true)).then(|| ("disabled".to_owned(), Value::Bool(true)))
 }
 
-/// Omits an empty list, so that older releases can read the file.
+/// Omits an empty list.
 fn authorities(list: pb::AuthorityList) -> Field {
     let authorities = list.authorities.into_iter().map(|authority| {
         let per_minute = Some(authority.per_minute).filter(|number| *number > 0);

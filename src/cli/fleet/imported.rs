@@ -14,8 +14,6 @@ use pb::fleet_object::Object as Message;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::pattern::DeviceAttributes;
 use rookery_engine::domain::rule::Rule;
-use rookery_engine::domain::topic_settings::TopicSettings;
-use rookery_engine::store::Feature;
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -58,11 +56,6 @@ pub(super) async fn compare(
     let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
     let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
-        if imported_topics::has_format_7_syntax(&fleet.objects[position])
-            && !client.supports(Feature::RULE_SYNTAX).await?
-        {
-            imported_topics::omit_format_7_syntax(&mut fleet.objects[position]);
-        }
         let Some(Message::Registry(wanted)) = fleet.objects[position].message.other() else { continue };
         let folder =
             if wanted.folder_id.is_empty() { client.folder_id().await? } else { wanted.folder_id.clone() };
@@ -73,13 +66,7 @@ pub(super) async fn compare(
             if wanted.id.is_empty() { held.name == wanted.name } else { held.id == wanted.id }
         };
         let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
-            let (object, chosen) = (&mut fleet.objects[position], source.new_registry);
-            if chosen == TopicSettings::default() || client.supports(Feature::TOPIC_SETTINGS).await? {
-                imported_topics::assume(object, chosen);
-            } else {
-                note("warning: private_monitoring and strict_topics need release 0.6 or later on all nodes");
-                imported_topics::keep(object, chosen, &pb::Registry::default());
-            }
+            imported_topics::assume(&mut fleet.objects[position], source.new_registry);
             continue;
         };
         let objects = &mut fleet.objects[position..];

@@ -1,11 +1,10 @@
 //! Applies `source.new_registry`: the topic settings that an import chooses for a registry that does not exist yet.
 //!
-//! An existing registry keeps its settings, and so does a new one in a cluster that cannot store them yet. The user is
-//! then told how the registry differs from the source.
+//! An existing registry keeps its settings. The user is then told how the registry differs from the source.
 
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::kind::Kind;
-use rookery_engine::domain::pattern::{CLIENT_ID_PLACEHOLDER, exception};
+use rookery_engine::domain::pattern::exception;
 use rookery_engine::domain::rule::built_in_prefix;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::mqtt::topic::intersect;
@@ -27,38 +26,6 @@ pub(super) fn keep(object: &mut Object, chosen: TopicSettings, held: &pb::Regist
     for text in fit(registry, chosen, held) {
         note(&text);
     }
-}
-
-/// Whether an imported registry has exceptions or `{client_id}`.
-pub(super) fn has_format_7_syntax(object: &Object) -> bool {
-    let Some(Message::Registry(registry)) = object.message.other() else { return false };
-    let rules = registry.rules.iter().flat_map(|list| &list.rules);
-    let mut entries = rules.flat_map(|rule| rule.publish.iter().chain(&rule.subscribe));
-    entries.any(|entry| exception(entry).is_some() || entry.contains(CLIENT_ID_PLACEHOLDER))
-}
-
-/// Narrows the imported rules to what a cluster before format 7 can store, and prints a warning.
-pub(super) fn omit_format_7_syntax(object: &mut Object) {
-    let Some(pb::Registry { rules: Some(pb::RuleList { rules }), .. }) = registry_of(object) else { return };
-    let omitted = without_format_7_syntax(rules);
-    note(&format!(
-        "warning: omitting {omitted} imported patterns that have exceptions or {{client_id}}, which need release 0.7 or \
-         later on all nodes; apply the file again after the upgrade"
-    ));
-}
-
-/// Removes patterns with `{client_id}`, and whole lists with exceptions, whose patterns alone would grant too much.
-/// Returns the number of removed patterns.
-fn without_format_7_syntax(rules: &mut Vec<pb::Rule>) -> usize {
-    let mut omitted = 0;
-    for list in rules.iter_mut().flat_map(|rule| [&mut rule.publish, &mut rule.subscribe]) {
-        let patterns = list.iter().filter(|entry| exception(entry).is_none()).count();
-        let has_exceptions = patterns < list.len();
-        list.retain(|entry| !has_exceptions && !entry.contains(CLIENT_ID_PLACEHOLDER));
-        omitted += patterns - list.len();
-    }
-    rules.retain(|rule| !rule.publish.is_empty() || !rule.subscribe.is_empty());
-    omitted
 }
 
 fn registry_of(object: &mut Object) -> Option<&mut pb::Registry> {

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use pb::fleet_object::Object as Message;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::json;
 
@@ -62,9 +61,6 @@ impl CommandContext {
             Err(CliError::NotFound { .. } | CliError::Refused { code: tonic::Code::NotFound, .. }) => None,
             known => known?,
         };
-        if output.has_fields_of_0_9() {
-            self.client.require_feature(Feature::OUTPUT_SETTINGS_0_9).await?;
-        }
         let output = resource_keys::to_value(*output)?;
         self.preview(json!({ "space_id": space_id.unwrap_or_default(), "output": output }), arguments).await
     }

@@ -37,8 +37,6 @@ pub(super) struct ApplyResults {
     pub(super) changes: Vec<ObjectResult>,
     /// The number of objects that already match the file.
     pub(super) unchanged: usize,
-    /// Whether the cluster can store fast hashes of generated passwords.
-    pub(super) accepts_fast_hashes: bool,
     /// The deleted devices and credentials that the file lists, in file order.
     pub(super) revivals: Vec<ObjectRevival>,
     /// Why the server ended the call early.
@@ -97,7 +95,7 @@ pub(super) async fn call(
             progress.show(what, done, count);
         }
         if let Some(object) = object.filter(|_| is_dry_run) {
-            // For older clients, the server repeats revivals as topic warnings.
+            // A server of release 0.10.0 repeats revivals as topic warnings.
             if answer.revivals.is_empty() {
                 warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
             }
@@ -115,7 +113,6 @@ pub(super) async fn call(
                 revival,
             }));
         }
-        answers.accepts_fast_hashes |= answer.accepts_fast_hashes;
         match (answer.change(), answer.error) {
             (_, Some(error)) => refusals.push(RejectedObject {
                 object,

@@ -82,20 +82,16 @@ fn blame(fleet: &mut FleetFile, password: &PasswordReference, rule: impl std::fm
     fleet.errors.add(password.location, &Path::Key(&path, &password.id), rule);
 }
 
-/// Hashes the passwords in parallel. Generated passwords get a fast hash if the cluster accepts one. All other hashes
-/// deliberately take tens of milliseconds.
-pub(super) fn hash(
-    passwords: &[MissingPassword],
-    accepts_fast_hashes: bool,
-    progress: &ProgressLine,
-) -> Result<Hashes, CliError> {
+/// Hashes the passwords in parallel. Generated passwords get a fast hash. All other hashes deliberately take tens of
+/// milliseconds.
+pub(super) fn hash(passwords: &[MissingPassword], progress: &ProgressLine) -> Result<Hashes, CliError> {
     let failed = || CliError::NotDone("a password cannot be hashed on this machine".to_owned());
     let hasher = Hasher::new(HashCost::default()).map_err(|_| failed())?;
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
         let mut hashes = Vec::new();
         while let Some(password) = passwords.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let hash = match password.is_generated && accepts_fast_hashes {
+            let hash = match password.is_generated {
                 true => fast_hash(&password.text)?,
                 false => hasher.hash(password.text.as_bytes())?,
             };

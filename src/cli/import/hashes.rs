@@ -35,7 +35,7 @@ pub fn is_of_go_auth(text: &str) -> bool {
     text.starts_with(GO_AUTH)
 }
 
-/// The hash as a fleet file needs it. bcrypt is left out, because only a flag may give files that need format 10.
+/// The hash as a fleet file needs it. bcrypt is left out, because only a flag enables it.
 ///
 /// # Errors
 /// [`UnusableHash`].

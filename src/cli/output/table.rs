@@ -9,12 +9,10 @@ use super::value::Value;
 /// One column: its heading and the field it shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
-    /// The heading in piped output.
+    /// The heading, in capitals.
     pub heading: &'static str,
     /// The field of the listed objects.
     pub field: &'static str,
-    /// See [`Self::on_terminal`].
-    terminal_heading: &'static str,
     /// See [`Self::place`].
     place: u8,
     /// See [`Self::whole`].
@@ -24,13 +22,7 @@ pub struct Column {
 impl Column {
     /// A column that a terminal always shows.
     pub const fn new(heading: &'static str, field: &'static str) -> Self {
-        Self { heading, field, terminal_heading: heading, place: 0, is_whole: false }
-    }
-
-    /// Uses a clearer heading on a terminal. Piped output keeps the released heading, because scripts may parse it.
-    #[must_use]
-    pub const fn on_terminal(self, terminal_heading: &'static str) -> Self {
-        Self { terminal_heading, ..self }
+        Self { heading, field, place: 0, is_whole: false }
     }
 
     /// On a terminal, columns with a higher `place` come later, and are left out first if there is no room.
@@ -117,14 +109,14 @@ pub(crate) fn narrow(columns: &[Column], rows: &[Value], room: usize) -> String 
     let mut columns: Vec<Column> = columns.iter().copied().filter(has_content).collect();
     columns.sort_by_key(|column| column.place);
     let headings = columns.iter().map(|column| match column.is_time() {
-        true => format!("{} (UTC)", column.terminal_heading),
-        false => column.terminal_heading.to_owned(),
+        true => format!("{} (UTC)", column.heading),
+        false => column.heading.to_owned(),
     });
     let mut headings: Vec<String> = headings.collect();
     let mut widths = widths(&headings, &cells(&columns, rows));
     let wanted = |column: &Column, width: usize| match column.is_whole {
         true => width,
-        false => width.min(LINE_WANTED.max(column.terminal_heading.len())),
+        false => width.min(LINE_WANTED.max(column.heading.len())),
     };
     while columns.last().is_some_and(|last| last.place > 0)
         && frame(columns.iter().zip(&widths).map(|(column, width)| wanted(column, *width))) > room
@@ -240,13 +232,6 @@ mod tests {
         let expected =
             "+--------+\n|  NAME  |\n+--------+\n| 温度计 |\n| a😀    |\n| e\u{301}      |\n+--------+\n";
         assert_eq!(to_table(&[NAME], &rows), expected);
-    }
-
-    #[test]
-    fn piped_output_keeps_the_released_heading() {
-        let columns = [Column::new("LOGIN", "login").on_terminal("USERNAME")];
-        assert!(to_table(&columns, &[]).contains("| LOGIN |"));
-        assert!(narrow(&columns, &[], 80).contains("| USERNAME |"));
     }
 
     const COLUMNS: [Column; 4] =

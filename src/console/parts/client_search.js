@@ -1,15 +1,13 @@
 // Finds sessions by a part of their client ID.
 
-import { hasSearchOptions } from '../caller.js';
-
 /** One request examines a bounded number of sessions. After this many requests, the user must ask for more. */
 const REQUESTS_MAX = 10;
 
 /**
- * The request parameter for a typed text. During an upgrade, only the start of a client ID can be searched.
+ * The request parameter for a typed text.
  * @param {string} text
  */
-export const clientQuery = (text) => (hasSearchOptions ? { clientIdContains: text } : { clientIdPrefix: text });
+export const clientQuery = (text) => ({ clientIdContains: text });
 
 /**
  * The same test as on the server, for lists that have no such parameter.

@@ -1,7 +1,6 @@
 // Reads devices without a scan of the fleet, so that a page can repeat the request.
 
 import { get } from '../api.js';
-import { hasSearchOptions } from '../caller.js';
 
 /** @typedef {import('./device_export.js').Summary} Summary */
 
@@ -41,4 +40,4 @@ export async function queryIfSmall(query, signal) {
  * The request parameters for a typed text. A short word must not match the random characters of a generated ID.
  * @param {string} search
  */
-export const textSearch = (search) => (search && hasSearchOptions ? { search, skipShortIdMatches: true } : { search });
+export const textSearch = (search) => (search ? { search, skipShortIdMatches: true } : { search });

@@ -227,13 +227,7 @@ impl CloseReason {
     /// Whether an established connection delays closing until the node has a lease, which it needs to publish the last
     /// will. Any slow leader election can make the lease expire. A stopping node does not wait.
     pub fn waits_for_lease(&self) -> bool {
-        self.fires_will() && !matches!(self, Self::ShuttingDown)
-    }
-
-    /// Whether the connection itself publishes its last will, if the catalog does not hold that will. A node without a
-    /// lease publishes none (MQTT-3.1.2-8 permits this for a server failure).
-    pub fn fires_will(&self) -> bool {
-        self.leaves_will() && !matches!(self, Self::NodeGone | Self::Fenced)
+        self.leaves_will() && !matches!(self, Self::NodeGone | Self::Fenced | Self::ShuttingDown)
     }
 
     /// Why to close the connection of a session that the catalog has ended; `None` if the connection closed first.

@@ -27,7 +27,6 @@ use crate::actors::message::{OutgoingMessage, author};
 use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
-use crate::actors::space::namesakes::is_shared;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
 use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored, SessionDisplaced, WillEnded};
@@ -130,7 +129,7 @@ impl ApplyObserver for Observer {
                     post_always(&actor, MonitoringStored(device.clone()));
                 }
             }
-            Event::SessionOpened { session } => self.session_opened(index, session),
+            Event::SessionOpened { .. } => {}
             Event::AttachmentChanged { session } => self.attachment_changed(session),
             Event::SharedSubscriptionChanged { session } => {
                 self.shared_subscription_changed(catalog, QueueId::of(session.id));
@@ -404,25 +403,7 @@ impl Observer {
         space.names_changed();
     }
 
-    fn session_opened(&self, index: u64, session: &Session) {
-        let Some(space) = self.space_of_namesakes(session) else { return };
-        let own = Some(session.id).filter(|id| self.is_own(*id));
-        if let Some(older) = space.namesakes.opened(&session.client_id, own)
-            && let Some(shard) = self.shards.get(usize::from(older.shard))
-        {
-            shard.control(Control::AwaitWill(OutboxSlot::from(older).into(), self.effects.hold(index)));
-        }
-    }
-
-    fn space_of_namesakes(&self, session: &Session) -> Option<Arc<Space>> {
-        let is_shared = is_shared(&session.principal, &session.client_id);
-        is_shared.then(|| self.spaces.find(&session.principal.space())).flatten()
-    }
-
     fn session_closed(&self, index: u64, session: &Session, cause: CloseCause) {
-        if let Some(space) = self.space_of_namesakes(session) {
-            space.namesakes.closed(&session.client_id, session.id);
-        }
         self.remove_subscriptions(session);
         if cause != CloseCause::Closed {
             self.spaces.note_end(index);

@@ -33,7 +33,6 @@ use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::ClientName;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
-use crate::store::Feature;
 use crate::store::Urgency;
 use crate::store::queues::{PartitionLoad, QueueAllowance};
 use crate::store::{StoreError, now_ns};
@@ -302,9 +301,7 @@ async fn to_mailbox(
                 environment.catalog.change_command(change).await.map_err(PublisherError::NotStored)?;
             Ok(Some(PublishReceipt { is_delivered: command.attempts > 0, is_stored: true }))
         }
-        (Some(MailboxUse::Reply(id, has_failed)), Some(device))
-            if environment.catalog.supports(Feature::DEVICE_COMMANDS) =>
-        {
+        (Some(MailboxUse::Reply(id, has_failed)), Some(device)) => {
             let change = MailboxChange::reply(device.clone(), (id, has_failed), payload, clock::now());
             environment
                 .catalog

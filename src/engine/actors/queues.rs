@@ -15,7 +15,6 @@ use crate::domain::queue::envelope::new_term;
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
-use crate::store::Feature;
 use crate::store::queues::QueueDirectory;
 use crate::store::queues::destinations::SubscriberIndex;
 use crate::store::{CatalogHandle, LeaseState};
@@ -44,7 +43,7 @@ impl QueueDirectory for NodeDirectory {
     }
 
     fn new_output_term(&self) -> Option<u64> {
-        self.catalog.supports(Feature::OUTPUT_TERMS).then(|| new_term(self.now(), rand::random()))
+        Some(new_term(self.now(), rand::random()))
     }
 
     fn view(&self) -> Catalog {

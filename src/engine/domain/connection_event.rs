@@ -152,7 +152,7 @@ coded!(
         Limit = "subscription-limit",
         /// The shared subscription has too many members.
         GroupFull = "subscription-group-full",
-        /// The cluster's data format has no shared subscriptions yet.
+        /// Only in stored connection logs: the data format had no shared subscriptions yet.
         SharedUnsupported = "subscription-shared-unsupported",
         /// The change could not be written to the Raft log.
         Unavailable = "subscription-unavailable",

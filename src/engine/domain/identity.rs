@@ -62,11 +62,6 @@ impl IdentityEndpoint {
     pub fn address(&self) -> &str {
         self.discovery_url.as_ref().unwrap_or(&self.url)
     }
-
-    /// Whether release 0.4 would ignore one of the settings.
-    pub fn needs_format_5(&self) -> bool {
-        self.proxy.is_some() || self.allows_plain_http
-    }
 }
 
 /// An HTTP proxy.
@@ -105,11 +100,6 @@ impl Issuer {
         self.endpoint.secrets.contains_key(SHARED_SECRET)
     }
 
-    /// Whether the issuer matches tokens without `iss` or `aud`, which needs a shared secret. From format 8 on.
-    pub fn omits_claims(&self) -> bool {
-        self.endpoint.url.is_empty() || self.mqtt.iter().any(|binding| binding.audience.is_empty())
-    }
-
     /// Whether the keys are fetched by OIDC discovery, instead of being part of the settings.
     pub fn uses_discovery(&self) -> bool {
         self.jwks.is_none() && !self.has_shared_secret()
@@ -119,16 +109,6 @@ impl Issuer {
     pub fn keeps_logins_of(&self, earlier: &Self) -> bool {
         let (Some(new), Some(old)) = (&self.sso, &earlier.sso) else { return false };
         self.endpoint.url == earlier.endpoint.url && new.client_id == old.client_id && new.roles == old.roles
-    }
-
-    /// Whether a binding admits users or services.
-    pub fn admits_applications(&self) -> bool {
-        self.mqtt.iter().filter_map(|binding| binding.identity.device_type()).any(DeviceType::is_application)
-    }
-
-    /// Whether several bindings have the same audience.
-    pub fn shares_an_audience(&self) -> bool {
-        self.mqtt.iter().map(|binding| &binding.audience).collect::<BTreeSet<_>>().len() < self.mqtt.len()
     }
 
     /// The first MQTT binding for an audience.
@@ -226,11 +206,6 @@ pub struct SingleSignOn {
 }
 
 impl SingleSignOn {
-    /// Whether a mapping gives exactly this role, globally or in some folder.
-    pub fn gives_role(&self, role: Role) -> bool {
-        self.roles.iter().any(|it| it.role == Some(role) || it.grants.iter().any(|grant| grant.role == role))
-    }
-
     /// The names of the claims that decide roles.
     pub fn role_claims(&self) -> BTreeSet<&str> {
         self.roles.iter().flat_map(|mapping| mapping.require.keys()).map(SmolStr::as_str).collect()

@@ -69,11 +69,6 @@ impl LifecycleKind {
         }
     }
 
-    /// Whether the event exists only for registries with `silent_after`.
-    pub const fn is_about_silence(self) -> bool {
-        matches!(self, Self::Silent | Self::Resumed)
-    }
-
     /// Why a connection has ended.
     pub const fn reason(self) -> Option<End> {
         if let Self::Disconnected(reason) = self { Some(reason) } else { None }

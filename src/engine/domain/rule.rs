@@ -130,22 +130,6 @@ impl Rule {
         self.devices.get(TYPE).is_some_and(|name| name.parse().is_ok_and(DeviceType::is_application))
     }
 
-    /// Whether the rule has syntax that releases before 0.7 do not know.
-    pub fn needs_format_7(&self) -> bool {
-        let is_new = |entry: &SmolStr| exception(entry).is_some() || entry.contains(CLIENT_ID_PLACEHOLDER);
-        self.devices.contains_key(TYPE) || self.publish.iter().chain(&self.subscribe).any(is_new)
-    }
-
-    /// Whether a pattern depends on the session's topic list.
-    pub fn has_listed_pattern(&self) -> bool {
-        self.patterns().any(|pattern| is_listed(pattern))
-    }
-
-    /// Whether the rule lets applications read `config` topics.
-    pub fn reads_config(&self) -> bool {
-        self.subscribe.iter().any(|entry| names_config(entry))
-    }
-
     /// Whether a pattern or an exception contains the device's name.
     pub fn reads_name(&self) -> bool {
         self.publish.iter().chain(&self.subscribe).any(|entry| entry.contains("{name}"))

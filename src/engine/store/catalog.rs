@@ -13,7 +13,6 @@ use tracing::Instrument as _;
 
 use super::duty;
 use super::error::StoreError;
-use super::features::Feature;
 use super::hashing::IndexedHash;
 use super::memory_guard::MemoryGuard;
 use super::replica::CatalogReplica;
@@ -25,6 +24,7 @@ use crate::domain::catalog::{
     SetPermanent, TokenCondition,
 };
 use crate::domain::id::{self, OperationId, TokenId};
+use crate::domain::queue::WEEK_S;
 use crate::domain::token::{ApiToken, Role, TokenHash, TokenProof};
 use crate::observe::histogram::Histogram;
 use crate::observe::traces;
@@ -80,8 +80,6 @@ pub struct CatalogHandle {
     leader_wait: Duration,
     /// How long a change of permissions waits for the other nodes.
     permission_wait: Duration,
-    /// Serializes read-modify-write updates on this node.
-    updates: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl CatalogHandle {
@@ -106,7 +104,6 @@ impl CatalogHandle {
             memory: Arc::default(),
             leader_wait: LEADER_WAIT,
             permission_wait: LEADER_WAIT,
-            updates: Arc::default(),
         }
     }
 
@@ -222,32 +219,10 @@ impl CatalogHandle {
         context: MutationContext,
     ) -> Result<Arc<Operation>, StoreError> {
         match &mut change {
-            Change::SetRules(_) => self.until_supported(Feature::TOPIC_RULES).await?,
-            Change::UpdateBroker(input) if input.retained.is_some() => {
-                self.until_supported(Feature::RETAINED_MESSAGES).await?
-            }
-            // These settings are defaults, not the caller's choice. During an upgrade, use the previous release's
-            // defaults instead of failing.
-            Change::CreateBroker(input) => {
-                input.retained &= self.until_supported(Feature::RETAINED_MESSAGES).await.is_ok();
-                input.session_expiry_s = self.new_session_expiry_s();
-            }
-            Change::CreateRegistry(input) => {
-                // A cluster that has just been upgraded from format 1 switches straight to the newest format.
-                let _is_older = self.until_supported(Feature::RETAINED_MESSAGES).await;
-                input.session_expiry_s = self.new_session_expiry_s();
-            }
+            Change::CreateBroker(input) => input.session_expiry_s = WEEK_S,
+            Change::CreateRegistry(input) => input.session_expiry_s = WEEK_S,
             _ => {}
         }
-        let is_update =
-            matches!(change, Change::UpdateRegistry(_) | Change::UpdateDevice(_) | Change::UpdateBroker(_));
-        // Before format 2, an update reads and rewrites whole fields, so updates must run one at a time.
-        let writes_whole = is_update && !self.supports(Feature::ENTRY_UPDATES);
-        let _alone = if writes_whole { Some(self.updates.lock().await) } else { None };
-        let change = match writes_whole {
-            true => self.read(|catalog| catalog.with_whole_fields(change))?,
-            false => change,
-        };
         // A retry changes nothing, but must wait like the first attempt.
         let may_change_permissions = match &change {
             Change::SetRules(_) | Change::UpdateDevice(_) => true,
@@ -285,13 +260,6 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`].
     pub async fn create_token(&self, token: ApiToken) -> Result<Arc<ApiToken>, StoreError> {
-        if token.public_key().is_some() {
-            self.until_supported(Feature::SERVICE_ACCOUNT_KEYS).await?;
-        }
-        let is_old = matches!(token.role, Some(Role::Viewer | Role::Editor | Role::Administrator));
-        if !is_old || !token.grants.is_empty() {
-            self.until_supported(Feature::FOLDER_ROLES).await?;
-        }
         let new = NewToken { token, condition: TokenCondition::Always };
         token_of(self.propose_user_change(&Command::CreateToken(new)).await?)
     }

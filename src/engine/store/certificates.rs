@@ -1,6 +1,5 @@
 //! A one-time migration that removes everything but certificates from stored PEM texts. Releases with format 1 stored
-//! uploaded files whole, including any private key. The migration runs once the cluster writes format 2, because from
-//! then on every node accepts only certificates.
+//! uploaded files whole, including any private key.
 //!
 //! The leader scans the texts, and proposes commands that carry the cleaned versions. The catalog then records that the
 //! migration is complete, so no node scans again. An older backup lacks that record, so a cluster restored from it is
@@ -20,7 +19,6 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
-use super::features::Feature;
 use crate::domain::catalog::{
     Catalog, CertificateLocation, CleanCertificates, Command, OperationResponse, Record,
 };
@@ -51,10 +49,7 @@ pub(super) fn start_cleaning(
         while !catalog.read(Catalog::certificates_are_clean) {
             ticks.tick().await;
             let leads = status.borrow().is_leader();
-            if leads
-                && catalog.supports(Feature::CERTIFICATE_CLEANING)
-                && let Err(error) = clean(&catalog).await
-            {
+            if leads && let Err(error) = clean(&catalog).await {
                 tracing::debug!(target: LOG_TARGET, %error, "not all certificate texts are cleaned yet");
             }
         }

@@ -7,7 +7,6 @@ use rookery_cluster::Urgency;
 
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
-use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome};
 use crate::domain::device_command::{CommandId, MailboxCommand};
@@ -74,9 +73,7 @@ impl CatalogHandle {
     /// Updates a token's last-use time, unless it is recent. Failures are ignored.
     pub fn note_token_use(&self, token: &ApiToken) {
         let at = clock::now();
-        if self.supports(Feature::USAGE_TIMES)
-            && token.last_used_at.is_none_or(|last| last.plus_seconds(TOKEN_USE_S) <= at)
-        {
+        if token.last_used_at.is_none_or(|last| last.plus_seconds(TOKEN_USE_S) <= at) {
             self.submit(&Command::TokenUsed { id: token.id.clone(), at }, Urgency::Background, drop);
         }
     }

@@ -6,7 +6,6 @@ use rookery_cluster::{MemberRole, MembershipError};
 use tokio::time::timeout;
 
 use super::error::StoreError;
-use super::features::Feature;
 use super::open::Store;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Command};
@@ -47,15 +46,12 @@ fn unavailable(error: StoreError) -> MembershipError {
 }
 
 impl Store {
-    /// Begins or ends the evacuation of a member. While the cluster writes an older format there is nothing to move.
+    /// Begins or ends the evacuation of a member.
     ///
     /// # Errors
     /// [`MembershipError`] if no other node can take the replicas, or the change cannot be committed.
     pub async fn evacuate(&self, node_id: u64, evacuation: Evacuation) -> Result<(), MembershipError> {
         let (catalog, node) = (self.catalog(), node_id as u32);
-        if !catalog.supports(Feature::PERSISTENT_SESSIONS) {
-            return Ok(());
-        }
         catalog.catch_up(None).await.map_err(unavailable)?;
         let known = catalog.read(|it| it.evacuated_until(node));
         let until = match evacuation {
@@ -90,9 +86,6 @@ impl Store {
     /// Returns whether this call began an evacuation.
     pub(super) async fn evacuate_for_removal(&self, node_id: u64) -> Result<bool, MembershipError> {
         let (catalog, Ok(node)) = (self.catalog(), u32::try_from(node_id)) else { return Ok(false) };
-        if !catalog.supports(Feature::PERSISTENT_SESSIONS) {
-            return Ok(false);
-        }
         if catalog.read(Catalog::partition_count) > 0 {
             catalog.catch_up(None).await.map_err(unavailable)?;
         }

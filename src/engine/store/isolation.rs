@@ -2,7 +2,7 @@
 //!
 //! A partition is *stopped* while it has no leader. New sessions avoid it. Catalog messages wait in the *spool* until
 //! all partitions have consumed them, so the catalog's leader discards the spool items that a stopped partition does
-//! not need. Stored messages that it does need may fill only a share of the spool. All of this needs format 4.
+//! not need. Stored messages that it does need may fill only a share of the spool.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use tokio::sync::watch;
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
-use super::features::Feature;
 use super::queues::Queues;
 use super::queues::destinations::{SubscriberIndex, partitions_of_topic, pending_partitions};
 use crate::clock;
@@ -33,10 +32,10 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// The maximum number of items that one command discards.
 const BATCH_ITEMS: Threshold = Threshold::new(4096, 4);
 
-/// The partitions that exist but have no leader, one bit each. Always 0 before the cluster writes format 4.
+/// The partitions that exist but have no leader, one bit each.
 pub fn stopped_partitions(catalog: &CatalogHandle, queues: &Queues) -> u64 {
     let leaderless = queues.leaderless();
-    if leaderless == 0 || !catalog.supports(Feature::STOPPED_PARTITIONS) {
+    if leaderless == 0 {
         return 0;
     }
     catalog.read(|catalog| {

@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
-use super::features::Feature;
 use crate::domain::catalog::Command;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
 
@@ -99,7 +98,7 @@ impl ConfiguredLimits {
         let catalog = catalog.clone();
         let task = Background(tokio::spawn(async move {
             let attempt = || async {
-                let result = ensure(&catalog, &limits, &record.proposed).await;
+                let result = write(&catalog, &limits, &record.proposed).await;
                 if result.is_ok() {
                     record.save().await;
                 }
@@ -118,59 +117,19 @@ impl ConfiguredLimits {
     }
 }
 
-/// Writes the limits, waiting for a newer format if needed. An upgraded cluster briefly writes the previous one.
-async fn ensure(catalog: &CatalogHandle, limits: &CatalogLimits, keys: &QuotaKeys) -> Result<(), StoreError> {
-    match write(catalog, limits, keys).await {
-        Err(StoreError::OldFormat { what, needed, .. }) => {
-            catalog.until_supported(Feature::since(needed, what)).await?;
-            write(catalog, limits, keys).await
-        }
-        result => result,
-    }
-}
-
-/// Writes the quotas that `keys` names, as far as the cluster's format has them, and logs each change.
+/// Writes the quotas that `keys` names, and logs each change.
 async fn write(
     catalog: &CatalogHandle,
     configured: &CatalogLimits,
     keys: &QuotaKeys,
 ) -> Result<(), StoreError> {
-    let (written, usual) = (catalog.data_format(), CatalogLimits::default());
     let before = catalog.read(|it| it.limits().clone());
     let limits = before.merged(configured.clone(), keys);
-    let mut writable = limits.clone();
-    if !Feature::RETAINED_LIMITS.is_in(written) {
-        writable.retained_topics_per_device_max = usual.retained_topics_per_device_max;
-    }
-    let missing = match writable == limits {
-        true => Feature::SESSION_LIMITS,
-        false => Feature::RETAINED_LIMITS,
-    };
-    if !Feature::SESSION_LIMITS.is_in(written) {
-        writable.sessions_per_device_max = usual.sessions_per_device_max;
-        writable.sessions_per_login_max = usual.sessions_per_login_max;
-        writable.outputs_per_space_max = usual.outputs_per_space_max;
-        writable.outputs_max = usual.outputs_max;
-        writable.output_queue_bytes_max = usual.output_queue_bytes_max;
-        writable.commands_per_device_max = usual.commands_per_device_max;
-        writable.command_bytes_max = usual.command_bytes_max;
-    }
-    let missing = match writable == limits {
-        true => Feature::ROLLOUT_LIMITS,
-        false => missing,
-    };
-    if !Feature::ROLLOUT_LIMITS.is_in(written) {
-        writable.rollout_records_max = usual.rollout_records_max;
-    }
-    if before != writable {
-        let command = match Feature::PARTIAL_LIMITS.is_in(written) {
-            true => Command::ChangeLimits(Box::new(writable.clone()), keys.clone()),
-            false => Command::SetLimits(writable.clone()),
-        };
-        catalog.propose(command).await?;
-        for (key, old, new) in before.differences(&writable) {
+    if before != limits {
+        catalog.propose(Command::ChangeLimits(Box::new(limits.clone()), keys.clone())).await?;
+        for (key, old, new) in before.differences(&limits) {
             tracing::info!(target: LOG_TARGET, "changed the cluster's quotas.{key} from {old} to {new}");
         }
     }
-    if writable == limits { Ok(()) } else { Err(StoreError::unsupported(missing, written)) }
+    Ok(())
 }

@@ -2,17 +2,15 @@
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::Command;
 
 impl CatalogHandle {
-    /// The planner's command, in the form that records data losses if it causes any. Older formats only log them.
+    /// The planner's command, in the form that records data losses if it causes any.
     pub(super) fn recording_losses(&self, command: Command) -> Command {
         match command {
             Command::Place(changes)
-                if self.supports(Feature::LOSS_RECORDS)
-                    && self.read(|catalog| changes.iter().any(|change| catalog.loses_data(change))) =>
+                if self.read(|catalog| changes.iter().any(|change| catalog.loses_data(change))) =>
             {
                 Command::PlaceAfterLoss(changes, clock::now())
             }
@@ -29,7 +27,6 @@ impl CatalogHandle {
         let seen: Vec<_> =
             self.read(|catalog| catalog.data_losses().map(|loss| (loss.partition, loss.stamp)).collect());
         let partitions = seen.iter().map(|(partition, _)| *partition).collect();
-        // A recorded loss implies that the cluster writes format 4.
         if !seen.is_empty() {
             self.propose_essential(&Command::AcknowledgeLosses(seen)).await?;
         }

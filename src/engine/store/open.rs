@@ -16,7 +16,6 @@ use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
-use super::features::Feature;
 use super::isolation::SpoolSweeper;
 use super::leading::LeaderDuties;
 use super::limits::{ConfiguredLimits, QuotaRecord};
@@ -202,10 +201,8 @@ impl Store {
         let mut options = PartitionOptions { move_bytes_per_second: self.move_bytes_per_second, ..options };
         options.checkpoint_bytes =
             options.checkpoint_bytes.min(unsaved_queue_bytes_max(self.memory_limit_bytes));
-        let proposer = self.node.proposer();
         options.disk_reserve_bytes = self.queue_reserve_bytes;
         options.verify.interval = self.verify_interval;
-        options.verify.is_supported = Arc::new(move || Feature::REPLICA_DIGESTS.is_in(proposer.format()));
         Ok(self.node.start_partitions(owner, options)?)
     }
 

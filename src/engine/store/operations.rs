@@ -4,7 +4,6 @@ use rookery_thresholds::Threshold;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::Command;
 use crate::domain::id::OperationId;
@@ -17,7 +16,6 @@ impl CatalogHandle {
     /// # Errors
     /// [`StoreError`]. Some of the operations may be gone by then.
     pub async fn discard_operations(&self, ids: &[OperationId]) -> Result<(), StoreError> {
-        self.until_supported(Feature::DISCARDED_OPERATIONS).await?;
         for piece in ids.chunks(DISCARDED_PER_ENTRY.get()) {
             let begun = clock::monotonic();
             self.propose_essential(&Command::DiscardOperations(piece.to_vec())).await?;

@@ -3,15 +3,11 @@
 //! Three paths expire something by running time: a tick, a queue's leader, and the CONNECT of an overdue session.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use super::features::Feature;
 use crate::domain::catalog::Command;
 use crate::domain::running_time::PauseChange;
-
-const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 
 impl CatalogHandle {
     /// Whether this node may propose ticks, and drop messages because of their age.
@@ -39,21 +35,10 @@ impl CatalogHandle {
         Ok(())
     }
 
-    /// Changes the pauses, and returns whether the caller is done; otherwise it should retry. Formats before 5 have no
-    /// pauses, so the change is then discarded. `newest_format` is the newest format that this node may write.
+    /// Changes the pauses, and returns whether the caller is done; otherwise it should retry.
     ///
     /// This waits as long as any other command, so that a disk on which clients can connect is fast enough.
-    pub async fn change_pauses(&self, change: PauseChange, newest_format: u32) -> bool {
-        if !self.supports(Feature::PAUSES) {
-            // Without a leader, the format that this node knows may be outdated.
-            if self.catch_up(Some(CATCH_UP_WAIT)).await.is_err() {
-                return false;
-            }
-            // The first start after an upgrade switches the format within moments.
-            if !Feature::PAUSES.is_in(newest_format) || self.until_supported(Feature::PAUSES).await.is_err() {
-                return true;
-            }
-        }
+    pub async fn change_pauses(&self, change: PauseChange) -> bool {
         self.propose_essential(&Command::ChangePauses(change)).await.is_ok()
     }
 }

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use rookery_thresholds::Threshold;
 
-use super::features::Feature;
+use super::features::FORMAT_5;
 use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
@@ -107,7 +107,7 @@ impl CatalogReplica {
         catalog.enter_format(format);
         self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);
-        if !Feature::DEFERRED_EXPIRY_CAPS.is_in(format) {
+        if format < FORMAT_5 {
             catalog.finish_expiry_caps();
         }
         self.announce(catalog, &events);

@@ -6,8 +6,6 @@ use futures::future::join_all;
 use rookery_cluster::partitions::node_of;
 
 use super::catalog::CatalogHandle;
-use super::error::StoreError;
-use super::features::Feature;
 use super::queues::Queues;
 
 /// How long one request waits for results. This is below the time limit of an API call.
@@ -29,17 +27,13 @@ pub struct PartitionVerification {
 }
 
 /// Compares the replicas of each partition or, with `resume`, waits for the latest comparisons.
-///
-/// # Errors
-/// [`StoreError::OldFormat`] during an upgrade from a release without digests.
 pub async fn verify_all(
     catalog: &CatalogHandle,
     queues: &Queues,
     resume: bool,
-) -> Result<Vec<PartitionVerification>, StoreError> {
-    catalog.until_supported(Feature::REPLICA_DIGESTS).await?;
+) -> Vec<PartitionVerification> {
     let partitions = 0..catalog.read(|it| it.partition_count());
-    Ok(join_all(partitions.map(|partition| verify(queues, partition, resume))).await)
+    join_all(partitions.map(|partition| verify(queues, partition, resume))).await
 }
 
 pub(super) async fn verify(queues: &Queues, partition: u16, resume: bool) -> PartitionVerification {

@@ -173,11 +173,6 @@ pub fn is_bcrypt(text: &str) -> bool {
     BCRYPT_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
 }
 
-/// Whether a node of a release before 0.10 would reject the right password for this hash.
-pub fn needs_format_10(stored: &str) -> bool {
-    is_bcrypt(stored) || stored.starts_with(WRAPPED_PREFIX)
-}
-
 fn bcrypt(text: &str) -> Result<Function, StoredHashError> {
     match text.parse::<bcrypt::HashParts>().map(|parts| parts.get_cost()) {
         Ok(BCRYPT_COST_MIN..=BCRYPT_COST_MAX) => Ok(Function::Bcrypt(text.into())),

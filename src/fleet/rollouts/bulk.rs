@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_engine::domain::catalog::{Device, Gate};
+use rookery_engine::domain::catalog::Device;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
 use rookery_engine::domain::rollout::progress::{PendingCount, Rollout};
@@ -32,8 +32,6 @@ pub struct BulkPass {
     matches: VecDeque<(DeviceId, Timestamp)>,
     /// The piece of the previous round.
     proposed: Vec<(DeviceId, Timestamp)>,
-    /// The matches for which the command quota had no room, before format 7.
-    deferred: u64,
     resumes_at: Instant,
 }
 
@@ -44,7 +42,6 @@ impl BulkPass {
             is_surveyed: false,
             matches: VecDeque::new(),
             proposed: Vec::new(),
-            deferred: 0,
             resumes_at: round.monotonic,
         }
     }
@@ -62,10 +59,6 @@ impl BulkPass {
         plans: &mut PlanCache,
         steps: &mut RoundSteps,
     ) {
-        // Format 7 needs a record for each deferred device, but this pass has only counted them.
-        if self.deferred > 0 && round.view.has(Gate::DEFERRED_COMMANDS) {
-            *self = Self::new(round, rollout);
-        }
         self.requeue_rejected(round, rollout);
         let candidates = Candidates::new(round.view, rollout, plans);
         let Some(candidates) = candidates.filter(|_| !self.is_resting(round)) else { return };
@@ -81,16 +74,12 @@ impl BulkPass {
             let is_same = |it: &Device| it.registry_id == rollout.registry && it.created_at == created_at;
             let seen = round.see(&device).filter(|it| is_same(it.device) && !it.device.is_disabled);
             let Some(seen) = seen.filter(|_| rollout.records.stored(&device).is_none()) else { continue };
-            if round.fits_quotas(rollout, seen, self.proposed.len()) {
-                let usual = || round.start_of(candidates.plan(), seen, Readiness::Listening);
-                steps.add_start(device.clone(), candidates.overridden(seen).unwrap_or_else(usual));
-                self.proposed.push((device, created_at));
-            } else {
-                self.deferred += 1;
-            }
+            let usual = || round.start_of(candidates.plan(), seen, Readiness::Listening);
+            steps.add_start(device.clone(), candidates.overridden(seen).unwrap_or_else(usual));
+            self.proposed.push((device, created_at));
         }
         if self.is_surveyed && self.matches.is_empty() && self.proposed.is_empty() {
-            let pending = PendingCount { devices: self.deferred, ..self.survey.pending.clone() };
+            let pending = PendingCount { devices: 0, ..self.survey.pending.clone() };
             let count = RolloutStep::Count { pending, records: rollout.records.count() };
             steps.results.extend([count, RolloutStep::Applied]);
         }

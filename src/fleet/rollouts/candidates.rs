@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rookery_engine::domain::catalog::{Catalog, Gate};
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::rollout::change::DeviceStart;
 use rookery_engine::domain::rollout::progress::Rollout;
 use rookery_engine::domain::rollout::record::RolloutStatus;
@@ -104,9 +104,7 @@ impl<'a> PendingSet<'a> {
             Err(error) => Eligibility::Unknown(error),
             Ok(false) => Eligibility::NotPending,
             Ok(true) if self.overridden(seen).is_none() => Eligibility::Next,
-            Ok(true) if seen.catalog.has(Gate::OVERRIDDEN_DEVICES) => Eligibility::Overridden,
-            // An older format cannot record the device.
-            Ok(true) => Eligibility::NotPending,
+            Ok(true) => Eligibility::Overridden,
         }
     }
 }
@@ -142,9 +140,9 @@ impl<'a> Candidates<'a> {
         &self.own.plan
     }
 
-    /// The start of a device that has taken a newer change; `None` for any other device, and before format 7.
+    /// The start of a device that has taken a newer change; `None` for any other device.
     pub fn overridden(&self, seen: DeviceInView<'_>) -> Option<DeviceStart> {
-        self.own.overridden(seen).filter(|_| seen.catalog.has(Gate::OVERRIDDEN_DEVICES))
+        self.own.overridden(seen)
     }
 
     /// Classifies a device of the rollout's registry.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_engine::domain::address::CanonicalTopic;
-use rookery_engine::domain::catalog::{Catalog, Device, Gate};
+use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::device_command::MailboxCommand;
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::kind::Kind;
@@ -29,9 +29,9 @@ pub struct NewRollout {
 
 impl NewRollout {
     /// Compares a rollout with the unfinished ones, and counts its devices. The thread needs the stack for expressions.
-    pub fn new(view: Catalog, mut rollout: Rollout, plan: &RolloutPlan, has_bulk_changes: bool) -> Self {
+    pub fn new(view: Catalog, mut rollout: Rollout, plan: &RolloutPlan) -> Self {
         let (mut plans, mut overrides) = (PlanCache::default(), Vec::new());
-        if has_bulk_changes && plan.patch.is_some() {
+        if plan.patch.is_some() {
             let open = view.rollouts_of(&rollout.registry).iter().filter(|it| !it.state.is_finished());
             for older in open.filter(|it| it.spec.has_target_of(&rollout.spec)) {
                 if plans.get(older).is_some_and(|it| !it.contradicts(plan)) {
@@ -98,7 +98,7 @@ fn overtaken<'a>(
     key: &str,
 ) -> Vec<&'a Arc<Rollout>> {
     let is_overtaken = |rollout: &&Arc<Rollout>| {
-        let is_replaced = catalog.has(Gate::DEFERRED_COMMANDS) && rollout.has_key(key);
+        let is_replaced = rollout.has_key(key);
         let is_ahead = rollout.spec.bulk && !rollout.state.is_paused() && !rollout.bulk.has_deferred;
         !rollout.state.is_finished()
             && rollout.template().is_some_and(|it| it.subtopic == subtopic)

@@ -56,7 +56,7 @@ impl DeviceInView<'_> {
 
     /// A missing key makes the expression false.
     fn satisfies(self, expression: &Expression) -> Result<bool, NoValue> {
-        match device_variables::evaluate_for_rollout(self.catalog, self.device, self.now, expression) {
+        match device_variables::evaluate(self.catalog, self.device, self.now, |it| it.evaluate(expression)) {
             Ok(Datum::Bool(holds)) => Ok(holds),
             Ok(_) => Err(NoValue::failed("where must be true or false")),
             Err(NoValue::MissingKey(_)) => Ok(false),
@@ -128,12 +128,6 @@ impl RolloutPlan {
         .into_iter()
         .filter_map(|(field, expression)| Some((field, expression.as_ref()?)))
         .flat_map(|(field, expression)| expression.rollouts.iter().map(move |name| (field, name.as_str())))
-    }
-
-    /// The first data format whose nodes can all compile the expressions.
-    pub fn format(&self) -> u32 {
-        let expressions = [&self.selector, &self.done_when, &self.failed_when];
-        expressions.into_iter().flatten().map(|expression| expression.format).max().unwrap_or_default()
     }
 
     /// Whether a device matches `where`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rookery_engine::domain::address::DEVICES;
-use rookery_engine::domain::catalog::{Catalog, Device, Gate};
+use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::device_command::{CommandId, CommandStatus};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::kind::Kind;
@@ -139,20 +139,6 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Whether the quotas have room for a device's copy of a bulk command, after `earlier` copies in this round. True
-    /// for any other rollout, and from format 7 on, when the catalog defers devices itself.
-    pub fn fits_quotas(&self, rollout: &Rollout, seen: DeviceInView<'_>, earlier: usize) -> bool {
-        let spec = &rollout.spec;
-        match &spec.payload {
-            RolloutPayload::Command(template) if spec.bulk && !self.view.has(Gate::DEFERRED_COMMANDS) => {
-                let command = template.command(CommandId(0), rollout.created_at, spec.timeout_s);
-                let is_listening = self.is_listening(spec, seen);
-                self.view.has_room_for_bulk_command(seen.device, &command, earlier as u64, is_listening)
-            }
-            _ => true,
-        }
-    }
-
     /// Whether a connected device could be sent its deferred or waiting copy of a bulk command now.
     pub fn can_release(&self, rollout: &Rollout, device: &DeviceId) -> bool {
         let seen = self.see(device).filter(|it| self.view.connections_of(it.device).next().is_some());
@@ -204,11 +190,6 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Whether devices that have succeeded in this rollout can still fail.
-    pub fn rechecks_successes(&self, rollout: &Rollout) -> bool {
-        self.view.has(Gate::LATE_FAILURES) && rollout.rechecks_successes()
-    }
-
     /// The step that a device with a record needs, if any.
     pub fn examine(
         &self,
@@ -218,7 +199,7 @@ impl<'a> Round<'a> {
         judged: &mut JudgedConnections,
     ) -> Option<RolloutStep> {
         let record = rollout.records.get(device).filter(|it| {
-            it.status.is_active() || it.status == RolloutStatus::Succeeded && self.rechecks_successes(rollout)
+            it.status.is_active() || it.status == RolloutStatus::Succeeded && rollout.rechecks_successes()
         })?;
         // A disabled device keeps a bulk command, as it keeps a single one.
         let is_present =
@@ -243,10 +224,7 @@ impl<'a> Round<'a> {
                 }
             }
         };
-        let to = match decide(&rollout.spec, record, &observation, self.now, self.leader.1)? {
-            RolloutStatus::Replaced if !self.view.has(Gate::REPLACED_STATUS) => RolloutStatus::Error,
-            to => to,
-        };
+        let to = decide(&rollout.spec, record, &observation, self.now, self.leader.1)?;
         Some(RolloutStep::Move { device: device.clone(), from: record.status, to })
     }
 }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_engine::domain::catalog::Gate;
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::rollout::change::RolloutStep;
 use rookery_engine::domain::rollout::judged::{JudgedConnections, baseline_s};
@@ -22,8 +21,6 @@ use super::survey::Survey;
 
 /// The pause between the starts of two scans, unless the CPU budget needs a longer one.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for a bulk change of format 6 without deferred devices. A scan of it finds only lost signals.
-const BULK_SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an applied bulk change stays `running`. Its start returns once it is applied, and scripts expect every
 /// start to return this state.
 const BULK_RUNNING_S: u64 = 1;
@@ -74,7 +71,7 @@ impl RolloutRun {
         signals: &[DeviceSignal],
         steps: &mut RoundSteps,
     ) {
-        if rollout.needs_pass(round.view.has(Gate::DEFERRED_COMMANDS)) {
+        if rollout.needs_pass() {
             self.pass
                 .get_or_insert_with(|| BulkPass::new(round, rollout))
                 .advance(round, rollout, plans, steps);
@@ -85,8 +82,8 @@ impl RolloutRun {
         if has_run && !rollout.bulk.has_deferred && rollout.can_finish() {
             steps.results.push(RolloutStep::Finish);
         }
-        if is_run_by_catalog(round, rollout) {
-            self.ready = ReadyDevices::default();
+        // The catalog itself reacts to the devices of a bulk change.
+        if rollout.spec.bulk {
             return;
         }
         let mut signals = signals.iter().filter(|signal| signal.registry == rollout.registry).peekable();
@@ -186,7 +183,7 @@ impl RolloutRun {
             self.ready.add(rollout, device, readiness);
         } else if let Some(overridden) = candidates.overridden(seen) {
             steps.add_start(device.clone(), overridden);
-        } else if round.fits_quotas(rollout, seen, steps.starts.len()) {
+        } else {
             steps.add_start(device.clone(), round.start_of(candidates.plan(), seen, readiness));
             if readiness == Readiness::Listening && rollout.spec.watch_s > 0 && !rollout.spec.immediate {
                 self.take_baseline(round, rollout, seen, steps);
@@ -206,11 +203,9 @@ impl RolloutRun {
         let mut judged = JudgedConnections::default();
         judged.seed(&open);
         self.connections.insert(device.clone(), judged);
-        if round.view.has(Gate::LEADER_BASELINES) {
-            let active_at = round.view.monitoring(&device).and_then(|it| it.last_online_time);
-            let steady_s = baseline_s(rollout.spec.watch_s, &open, active_at, round.now);
-            steps.starts.push(RolloutStep::Baseline { device, steady_s });
-        }
+        let active_at = round.view.monitoring(&device).and_then(|it| it.last_online_time);
+        let steady_s = baseline_s(rollout.spec.watch_s, &open, active_at, round.now);
+        steps.starts.push(RolloutStep::Baseline { device, steady_s });
     }
 
     /// A scan finds the oldest devices first, so a sample must wait for its end.
@@ -228,16 +223,14 @@ impl RolloutRun {
 
     /// Whether a scan is in progress or due. A rollout that seems to be done is checked at once.
     pub fn needs_scan(&self, round: &Round<'_>, rollout: &Rollout) -> bool {
-        let has_waited = |interval| self.scan_begun.is_none_or(|begun| round.monotonic >= begun + interval);
+        let has_waited = self.scan_begun.is_none_or(|begun| round.monotonic >= begun + SCAN_INTERVAL);
         if !matches!(self.phase, ScanPhase::Idle) {
             true
-        } else if is_run_by_catalog(round, rollout) {
+        } else if rollout.spec.bulk {
             let can_release = rollout.deferred_devices() > 0 && !rollout.holds_commands();
-            self.scanned_since != Some(rollout.bulk.resumed_index) || can_release && has_waited(SCAN_INTERVAL)
-        } else if has_pending_set(round, rollout) {
-            has_waited(SCAN_INTERVAL) || rollout.can_finish() && rollout.pending.devices == 0
+            self.scanned_since != Some(rollout.bulk.resumed_index) || can_release && has_waited
         } else {
-            has_waited(BULK_SCAN_INTERVAL)
+            has_waited || rollout.can_finish() && rollout.pending.devices == 0
         }
     }
 
@@ -264,7 +257,7 @@ impl RolloutRun {
                 }
                 match slice.get(slice_len - 1).copied() {
                     Some(last) => ScanPhase::Active(Some(last.clone())),
-                    None if round.rechecks_successes(rollout) => ScanPhase::Succeeded(DeviceId::new("")),
+                    None if rollout.rechecks_successes() => ScanPhase::Succeeded(DeviceId::new("")),
                     None => last_phase(round, rollout),
                 }
             }
@@ -290,8 +283,6 @@ impl RolloutRun {
                     .get(slice_len - 1)
                     .map_or(ScanPhase::Idle, |(last, _)| ScanPhase::Deferred((*last).clone()))
             }
-            // The cluster has switched to format 7 during the count, and the pass has taken over.
-            ScanPhase::Pending(_) if !has_pending_set(round, rollout) => ScanPhase::Idle,
             ScanPhase::Pending(mut survey) => {
                 let is_complete = survey.advance(plans, slice_len, |plan, seen, is_overridden| {
                     let usual = || round.readiness(&rollout.spec, plan, seen);
@@ -316,7 +307,7 @@ impl RolloutRun {
         self.connections
             .retain(|device, _| rollout.records.get(device).is_some_and(|it| it.status.is_active()));
         let since = rollout.bulk.resumed_index;
-        if is_run_by_catalog(round, rollout) && self.scanned_since.replace(since) == Some(since) {
+        if rollout.spec.bulk && self.scanned_since.replace(since) == Some(since) {
             return last_phase(round, rollout);
         }
         ScanPhase::Active(None)
@@ -326,16 +317,6 @@ impl RolloutRun {
 /// Whether the current wave takes only some of the devices.
 fn is_sampling(rollout: &Rollout) -> bool {
     usize::from(rollout.wave) + 1 < rollout.spec.waves.len()
-}
-
-/// Whether the catalog itself reacts to the devices of a bulk change, so that the leader can ignore their signals.
-fn is_run_by_catalog(round: &Round<'_>, rollout: &Rollout) -> bool {
-    rollout.spec.bulk && round.view.has(Gate::DEFERRED_COMMANDS)
-}
-
-/// Whether scans look for pending devices. A bulk change has its pass instead, unless format 6 has deferred devices.
-fn has_pending_set(round: &Round<'_>, rollout: &Rollout) -> bool {
-    !rollout.spec.bulk || rollout.bulk.has_deferred && !round.view.has(Gate::DEFERRED_COMMANDS)
 }
 
 fn ready_to_start<'a>(
@@ -354,7 +335,7 @@ fn ready_to_start<'a>(
 
 /// The phase that looks for devices without the change.
 fn last_phase(round: &Round<'_>, rollout: &Arc<Rollout>) -> ScanPhase {
-    if has_pending_set(round, rollout) {
+    if !rollout.spec.bulk {
         ScanPhase::Pending(Box::new(Survey::new(round.view.clone(), Arc::clone(rollout), round.now)))
     } else if rollout.deferred_devices() > 0 && !rollout.holds_commands() {
         ScanPhase::Deferred(DeviceId::new(""))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rookery_engine::domain::address::DEVICES;
-use rookery_engine::domain::catalog::Gate;
 use rookery_engine::domain::device_command::CommandStatus;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
@@ -52,8 +51,7 @@ fn is_held(rollout: &Rollout, seen: DeviceInView<'_>) -> bool {
         .get(&seen.device.id)
         .filter(|_| rollout.state.is_paused() && rollout.holds_commands());
     let command = record.and_then(|it| seen.catalog.require_command(&seen.device.id, it.command).ok());
-    seen.catalog.has(Gate::HELD_BULK_COMMANDS)
-        && command.is_some_and(|it| it.status == CommandStatus::Waiting)
+    command.is_some_and(|it| it.status == CommandStatus::Waiting)
 }
 
 fn status_in(rollout: &Rollout, seen: DeviceInView<'_>) -> Option<RolloutStatus> {

@@ -19,7 +19,6 @@ use rookery_engine::domain::identity::{
     CLIENT_SECRET, IdentityEndpoint, Issuer, MqttBinding, NO_AUDIENCE_WARNING, SHARED_SECRET,
 };
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::Feature;
 use rookery_engine::verify::shared_secret::HmacAlgorithm;
 use serde_json::Value as Json;
 
@@ -82,12 +81,6 @@ pub(crate) async fn plan(
 ) -> Result<IdentityPlan, SettingsError> {
     let (mut resource, given) = read(catalog, &mut wanted)?;
     egress.environment.catalog.until_writable(&resource.clone().put()).await?;
-    if resource.endpoint().needs_format_5() {
-        egress.environment.catalog.until_supported(Feature::IDENTITY_SETTINGS_0_5).await?;
-    }
-    if matches!(&resource, IdentityResource::Issuer(issuer) if issuer.omits_claims()) {
-        egress.environment.catalog.until_supported(Feature::OMITTED_CLAIMS).await?;
-    }
     check_reach(egress, resource.endpoint()).await?;
     let before = wanted.kind.find(catalog, &wanted.name);
     let stored = before.as_ref().map(|it| it.endpoint().clone()).unwrap_or_default();

@@ -4,13 +4,11 @@
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
 //! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
 //! [`local`] checks the targets that publish on this server.
-//! [`formats`] detects settings that an older release cannot run.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
 pub(crate) mod child;
 mod flaws;
-mod formats;
 pub(crate) mod keys;
 pub mod local;
 pub(crate) mod oauth;
@@ -70,8 +68,6 @@ pub(crate) struct BoundedRetry {
 pub(crate) struct Definition {
     pub intake: Intake,
     pub decoder: PayloadDecoder,
-    /// Whether the key `decode` is given, even with its default value.
-    has_decode_key: bool,
     pub when: Option<Expression>,
     pub each: Option<Expression>,
     pub fields: BTreeMap<String, Expression>,
@@ -147,7 +143,6 @@ impl Definition {
         Ok(Self {
             intake,
             decoder: keys.decode.as_ref().map_or(Ok(PayloadDecoder::Json), PayloadDecoder::read)?,
-            has_decode_key: keys.decode.is_some(),
             when: keys.when.as_deref().map(|it| compile("when", it, has_item)).transpose()?,
             each: keys.each.as_deref().map(|it| compile("each", it, false)).transpose()?,
             fields: fields.collect::<Result<_, InvalidKey>>()?,
@@ -183,14 +178,6 @@ impl Definition {
         ];
         let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it.as_ref()?)));
         single.chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
-    }
-
-    /// The first key with a decoder, variable or function that needs data format 4.
-    pub fn key_with_new_payload_feature(&self) -> Option<String> {
-        if self.has_decode_key {
-            return Some("decode".to_owned());
-        }
-        self.expressions().find(|(_, expression)| expression.format >= 4).map(|(key, _)| key)
     }
 
     /// Whether each record is a request of its own.

@@ -40,12 +40,6 @@ impl Definition {
         }
     }
 
-    /// Whether release 0.6 would reject the bridge as a loop.
-    pub(super) fn receives_what_it_sends(&self) -> bool {
-        let (receive, topics) = self.bridge_filters();
-        receive.iter().any(|filter| first_overlap(&topics, filter).is_some())
-    }
-
     /// A warning for each shared subscription that can receive the bridge's own messages.
     pub fn overlap_warnings(&self) -> Vec<InvalidKey> {
         let (receive, topics) = self.bridge_filters();

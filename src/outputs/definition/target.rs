@@ -57,7 +57,8 @@ pub(crate) enum HttpMethod {
 pub(crate) struct HttpKeys {
     /// Only the origin, if there is a `secret_url`.
     pub url: TargetUrl,
-    pub secret_url: SecretMark,
+    #[serde(rename = "secret_url")]
+    _secret_url: SecretMark,
     /// A value that is not a string is the placeholder for a secret.
     #[serde(default)]
     pub headers: BTreeMap<String, Json>,

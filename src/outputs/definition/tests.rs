@@ -83,54 +83,21 @@ fn with_target(name: &str, key: &str, value: Json) -> Json {
     json!({ "fields": { "a": "1", "b": "2" }, name: target })
 }
 
-#[test]
-fn each_new_key_of_a_target_needs_format_4() {
-    for (name, key, value) in [
-        ("http", "method", json!("POST")),
-        ("http", "oauth", json!({ "token_url": "https://id", "client_id": "c", "client_secret": "s" })),
-        ("http", "proxy", json!({ "url": "http://proxy:3128" })),
-        ("postgres", "upsert", json!(["a"])),
-        ("postgres", "url", json!("postgres://u@db/iot?sslmode=require")),
-        ("influx", "integers", json!(["a"])),
-        #[cfg(feature = "kafka")]
-        ("kafka", "key", json!("topic")),
-        #[cfg(feature = "kafka")]
-        ("kafka", "compression", json!("snappy")),
-        ("mqtt", "tls", json!({ "server_name": "broker" })),
-    ] {
-        assert!(!read(with_target(name, "tls", json!({}))).unwrap().needs_format_4(), "{name}");
-        assert!(read(with_target(name, key, value)).unwrap().needs_format_4(), "{name}.{key}");
-    }
-}
-
-#[test]
-fn target_keys_that_release_0_4_lacks_need_format_5() {
-    for (name, key, value) in [
-        ("http", "secret_url", json!({ "keep": true })),
-        ("influx", "proxy", json!({ "url": "http://proxy:3128" })),
-        #[cfg(feature = "kafka")]
-        ("kafka", "timestamp", json!("received")),
-    ] {
-        assert!(!read(with_target(name, "tls", json!({}))).unwrap().target.needs_format_5(), "{name}");
-        assert!(read(with_target(name, key, value)).unwrap().target.needs_format_5(), "{name}.{key}");
-    }
-}
-
 /// Every overlap was rejected as a loop, so Mosquitto's `topic # both` had no equivalent.
 #[test]
 fn a_bridge_that_receives_what_it_sends_needs_mqtt_5() {
-    for (topic, filter, is_two_way, needs_format_7, warnings) in [
-        ("plant/#", "orders/#", false, false, 0),
-        ("plant/#", "$share/g/orders/#", false, false, 0),
-        ("#", "#", true, true, 0),
-        ("$devices/#", "devices/+/commands", true, true, 0),
-        ("plant/#", "$share/g/plant/#", true, false, 1),
+    for (topic, filter, is_two_way, warnings) in [
+        ("plant/#", "orders/#", false, 0),
+        ("plant/#", "$share/g/orders/#", false, 0),
+        ("#", "#", true, 0),
+        ("$devices/#", "devices/+/commands", true, 0),
+        ("plant/#", "$share/g/plant/#", true, 1),
     ] {
         let bridge =
             read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a", "receive": [filter] } })).unwrap();
         let TargetKeys::Mqtt(mqtt) = &bridge.target else { panic!("{bridge:?}") };
-        let found = (mqtt.is_two_way, bridge.newest_feature().is_some(), bridge.overlap_warnings().len());
-        assert_eq!(found, (is_two_way, needs_format_7, warnings), "{topic} {filter}");
+        let found = (mqtt.is_two_way, bridge.overlap_warnings().len());
+        assert_eq!(found, (is_two_way, warnings), "{topic} {filter}");
     }
 }
 
@@ -186,19 +153,4 @@ proptest::proptest! {
 fn a_registry_that_does_not_exist_yet_may_have_any_id() {
     let keys = json!({ "topics": ["$registries/plant-id/events"], "http": { "url": "https://example.com" } });
     assert!(Definition::read(&keys, &SpaceId::Registry(RegistryId::new(SOME_REGISTRY))).is_ok());
-}
-
-/// Release 0.6 rejects such a filter, because it selects none of that release's events.
-#[test]
-fn a_filter_for_only_the_events_about_silence_needs_format_7() {
-    for (topic, needs_format_7) in [
-        ("$lifecycle/+/silent", true),
-        ("$lifecycle/d1/resumed", true),
-        ("$lifecycle/+/connected", false),
-        ("$lifecycle/#", false),
-        ("plant/silent", false),
-    ] {
-        let output = read(json!({ "topics": [topic], "mqtt": { "url": "mqtt://a" } })).unwrap();
-        assert_eq!(output.newest_feature().is_some(), needs_format_7, "{topic}");
-    }
 }

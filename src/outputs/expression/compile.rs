@@ -14,8 +14,6 @@ use super::{scalars, times};
 use crate::budget::Budget;
 use crate::datum::Datum;
 
-/// The data format that introduced expressions.
-const FIRST_FORMAT: u32 = 3;
 const SOURCE_BYTES_MAX: usize = 1024;
 /// The deepest nesting, which bounds the stack.
 const DEPTH_MAX: u16 = 48;
@@ -39,12 +37,26 @@ const MESSAGE_VARIABLES: &[&str] = &[
     "properties",
     "device",
     "item",
+    "client_id",
+    "content_type",
+    "retained",
+    "payload",
+    "index",
+    "addressee",
 ];
-const FORMAT_4_VARIABLES: &[&str] = &["client_id", "content_type", "retained", "payload", "index"];
-const FORMAT_9_VARIABLES: &[&str] = &["addressee"];
-const DEVICE_VARIABLES: &[&str] = &["device", "online", "offline_s", "config", "state", "in_sync"];
-const FORMAT_7_DEVICE_VARIABLES: &[&str] =
-    &["last_report_s", "silent", "disabled", "certificate_expiring", "certificate_expires_in_s"];
+const DEVICE_VARIABLES: &[&str] = &[
+    "device",
+    "online",
+    "offline_s",
+    "config",
+    "state",
+    "in_sync",
+    "last_report_s",
+    "silent",
+    "disabled",
+    "certificate_expiring",
+    "certificate_expires_in_s",
+];
 const DEVICE_KEYS: &[&str] = &["id", "name", "labels"];
 /// Outputs lack `type`, because a record that contains the whole `device` must not change.
 const SEARCHED_DEVICE_KEYS: &[&str] = &["id", "name", "type", "labels"];
@@ -77,11 +89,10 @@ impl Expression {
             variables: BTreeSet::new(),
             parts: BTreeSet::new(),
             rollouts: BTreeSet::new(),
-            format: FIRST_FORMAT,
         };
         let root = compiler.term(&syntax)?;
-        let Compiler { variables, parts, rollouts, format, .. } = compiler;
-        Ok(Self { source: source.into(), root, variables, parts, rollouts, format })
+        let Compiler { variables, parts, rollouts, .. } = compiler;
+        Ok(Self { source: source.into(), root, variables, parts, rollouts })
     }
 }
 
@@ -128,7 +139,6 @@ struct Compiler {
     variables: BTreeSet<&'static str>,
     parts: BTreeSet<String>,
     rollouts: BTreeSet<String>,
-    format: u32,
 }
 
 impl Compiler {
@@ -186,9 +196,6 @@ impl Compiler {
     }
 
     fn item(&mut self, node: &IdedExpr, is_marked: bool) -> Result<LiteralItem, ExpressionError> {
-        if is_marked {
-            self.format = self.format.max(4);
-        }
         let mut value = self.term(node)?;
         if is_optional(node) && !is_marked {
             value = Term::OrValue(Box::new([value, Term::Constant(Datum::Null)]));
@@ -201,10 +208,8 @@ impl Compiler {
             return Ok(Term::Constant(Datum::Type(name)));
         }
         let known = match self.vocabulary {
-            Vocabulary::Device => [DEVICE_VARIABLES, FORMAT_7_DEVICE_VARIABLES].concat(),
-            Vocabulary::Message | Vocabulary::Item => {
-                [MESSAGE_VARIABLES, FORMAT_4_VARIABLES, FORMAT_9_VARIABLES].concat()
-            }
+            Vocabulary::Device => DEVICE_VARIABLES,
+            Vocabulary::Message | Vocabulary::Item => MESSAGE_VARIABLES,
         };
         match known.iter().copied().find(|known| *known == name) {
             Some("item" | "index") if self.vocabulary != Vocabulary::Item => {
@@ -213,15 +218,6 @@ impl Compiler {
             }
             Some(name) => {
                 self.variables.insert(name);
-                if FORMAT_4_VARIABLES.contains(&name) {
-                    self.format = self.format.max(4);
-                }
-                if FORMAT_7_DEVICE_VARIABLES.contains(&name) {
-                    self.format = self.format.max(7);
-                }
-                if FORMAT_9_VARIABLES.contains(&name) {
-                    self.format = self.format.max(9);
-                }
                 Ok(Term::Variable(SmolStr::new_static(name)))
             }
             None => Err(self.error(
@@ -244,9 +240,6 @@ impl Compiler {
                 self.error(node, format_args!("{variable} has no {field}; it has {}", keys.join(", ")))
             );
         }
-        if is_device && field == "type" {
-            self.format = self.format.max(7);
-        }
         let operand = match &select.operand.expr {
             // In `type.a`, the name is a variable that does not exist. Stored outputs must still compile.
             Expr::Ident(name) if !select.test && TYPES.contains(&name.as_str()) => {
@@ -268,7 +261,6 @@ impl Compiler {
 
     fn call(&mut self, node: &IdedExpr, call: &CallExpr) -> Result<Term, ExpressionError> {
         if let Some(term) = self.optional_call(node, call)? {
-            self.format = self.format.max(4);
             return Ok(term);
         }
         let binary = BINARY_OPERATORS.iter().find(|operator| operator.name == call.func_name);
@@ -328,9 +320,8 @@ impl Compiler {
             ));
         };
         let arguments: Vec<_> = call.target.as_deref().into_iter().chain(&call.args).collect();
-        self.format = self.format.max(function.format);
         // A stored output may call the oldest functions incorrectly, and must still compile. `check` reports that.
-        if function.format > FIRST_FORMAT && !function.accepts(call.target.is_some(), call.args.len()) {
+        if function.checks_usage && !function.accepts(call.target.is_some(), call.args.len()) {
             return Err(self.error(node, function.usage_error()));
         }
         if let ("parse_time" | "to_unix", [_, zone, ..]) = (name, &arguments[..]) {

@@ -25,8 +25,8 @@ enum Style {
 #[derive(Debug)]
 pub(super) struct Builtin {
     pub name: &'static str,
-    /// The first data format whose nodes all have this function.
-    pub format: u32,
+    /// Whether a wrong call fails to compile. Stored outputs may call the standard functions incorrectly.
+    pub checks_usage: bool,
     /// The number of arguments, including the receiver.
     count: RangeInclusive<usize>,
     usage: &'static str,
@@ -36,26 +36,25 @@ pub(super) struct Builtin {
 
 /// A standard function of one value.
 const fn conversion(name: &'static str, usage: &'static str, implementation: Implementation) -> Builtin {
-    Builtin { style: Style::Function, ..since(3, name, 1..=1, usage, implementation) }
+    Builtin { style: Style::Function, checks_usage: false, ..function(name, 1..=1, usage, implementation) }
 }
 
 /// A standard method that looks for one string in another.
 const fn search(name: &'static str, usage: &'static str, implementation: Implementation) -> Builtin {
-    Builtin { style: Style::Method, ..since(3, name, 2..=2, usage, implementation) }
+    Builtin { style: Style::Method, checks_usage: false, ..function(name, 2..=2, usage, implementation) }
 }
 
-const fn since(
-    format: u32,
+const fn function(
     name: &'static str,
     count: RangeInclusive<usize>,
     usage: &'static str,
     implementation: Implementation,
 ) -> Builtin {
-    Builtin { name, format, count, usage, style: Style::Either, implementation }
+    Builtin { name, checks_usage: true, count, usage, style: Style::Either, implementation }
 }
 
 pub(super) static ALL: &[Builtin] = &[
-    since(3, "size", 1..=1, "size(VALUE)", size),
+    Builtin { checks_usage: false, ..function("size", 1..=1, "size(VALUE)", size) },
     search("contains", "STRING.contains(STRING)", strings::contains),
     search("startsWith", "STRING.startsWith(STRING)", strings::starts_with),
     search("endsWith", "STRING.endsWith(STRING)", strings::ends_with),
@@ -69,28 +68,28 @@ pub(super) static ALL: &[Builtin] = &[
     conversion("type", "type(VALUE)", |values, _| Ok(Datum::Type(only(values)?.type_name()))),
     // Extra arguments are ignored, and working outputs may pass some.
     Builtin { count: 1..=usize::MAX, ..conversion("from_unix", "from_unix(SECONDS)", times::from_unix) },
-    since(4, "parse_time", 1..=3, "parse_time(STRING[, ZONE[, FORMAT]])", times::parse_time),
-    since(4, "split", 2..=2, "STRING.split(SEPARATOR)", strings::split),
-    since(4, "substring", 2..=3, "STRING.substring(START[, END])", strings::substring),
-    since(4, "trim", 1..=1, "STRING.trim()", strings::trim),
-    since(4, "parse_hex", 1..=1, "parse_hex(STRING)", strings::parse_hex),
-    since(4, "from_hex", 1..=1, "from_hex(STRING)", strings::from_hex),
-    since(4, "to_hex", 1..=1, "to_hex(BYTES)", strings::to_hex),
-    since(4, "from_base64", 1..=1, "from_base64(STRING)", strings::from_base64),
-    since(4, "int_be", 1..=1, "int_be(BYTES)", |values, _| binary::signed(values, ByteOrder::Big)),
-    since(4, "int_le", 1..=1, "int_le(BYTES)", |values, _| binary::signed(values, ByteOrder::Little)),
-    since(4, "uint_be", 1..=1, "uint_be(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Big)),
-    since(4, "uint_le", 1..=1, "uint_le(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Little)),
-    since(4, "senml", 2..=2, "senml(LIST, time)", senml::resolve),
-    since(5, "float_be", 1..=1, "float_be(BYTES)", |values, budget| {
+    function("parse_time", 1..=3, "parse_time(STRING[, ZONE[, FORMAT]])", times::parse_time),
+    function("split", 2..=2, "STRING.split(SEPARATOR)", strings::split),
+    function("substring", 2..=3, "STRING.substring(START[, END])", strings::substring),
+    function("trim", 1..=1, "STRING.trim()", strings::trim),
+    function("parse_hex", 1..=1, "parse_hex(STRING)", strings::parse_hex),
+    function("from_hex", 1..=1, "from_hex(STRING)", strings::from_hex),
+    function("to_hex", 1..=1, "to_hex(BYTES)", strings::to_hex),
+    function("from_base64", 1..=1, "from_base64(STRING)", strings::from_base64),
+    function("int_be", 1..=1, "int_be(BYTES)", |values, _| binary::signed(values, ByteOrder::Big)),
+    function("int_le", 1..=1, "int_le(BYTES)", |values, _| binary::signed(values, ByteOrder::Little)),
+    function("uint_be", 1..=1, "uint_be(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Big)),
+    function("uint_le", 1..=1, "uint_le(BYTES)", |values, _| binary::unsigned(values, ByteOrder::Little)),
+    function("senml", 2..=2, "senml(LIST, time)", senml::resolve),
+    function("float_be", 1..=1, "float_be(BYTES)", |values, budget| {
         binary::float(values, ByteOrder::Big, budget)
     }),
-    since(5, "float_le", 1..=1, "float_le(BYTES)", |values, budget| {
+    function("float_le", 1..=1, "float_le(BYTES)", |values, budget| {
         binary::float(values, ByteOrder::Little, budget)
     }),
-    since(5, "to_signed", 2..=2, "to_signed(INTEGER, BITS)", |values, _| binary::to_signed(values)),
-    since(5, "to_unix", 1..=3, "to_unix(STRING[, ZONE[, FORMAT]])", times::to_unix),
-    since(9, "replace", 3..=3, "STRING.replace(OLD, NEW)", strings::replace),
+    function("to_signed", 2..=2, "to_signed(INTEGER, BITS)", |values, _| binary::to_signed(values)),
+    function("to_unix", 1..=3, "to_unix(STRING[, ZONE[, FORMAT]])", times::to_unix),
+    function("replace", 3..=3, "STRING.replace(OLD, NEW)", strings::replace),
 ];
 
 impl Builtin {

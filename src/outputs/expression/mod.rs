@@ -26,7 +26,8 @@ mod tree;
 pub(crate) use self::check::ExpressionFlaw;
 pub use self::compile::{PART_PREFIX, ROLLOUT_PREFIX, STACK_BYTES, Vocabulary};
 pub use self::error::{ExpressionError, NoValue};
-pub use self::evaluate::{Variables, device_variable};
+pub use self::evaluate::Variables;
+pub(crate) use self::evaluate::device_variable;
 pub(crate) use self::shape::ValueShape;
 pub use self::tree::Expression;
 

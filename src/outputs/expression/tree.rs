@@ -19,8 +19,6 @@ pub struct Expression {
     pub parts: BTreeSet<String>,
     /// The rollouts whose device status the expression reads.
     pub rollouts: BTreeSet<String>,
-    /// The first data format whose nodes can all compile the expression.
-    pub format: u32,
 }
 
 /// A node of the tree. There is no optional type at run time: an empty optional is a missing key.

@@ -78,17 +78,6 @@ fn binary_payloads_are_decoded_and_their_bytes_are_marked() {
     assert_eq!(render(json!({ "decode": "cbor", "format": "raw" }), payload).unwrap()[0].body, payload[..]);
 }
 
-#[test]
-fn new_features_are_reported_with_their_key() {
-    for (keys, expected) in [
-        (json!({ "when": "has(json.a)" }), None),
-        (json!({ "decode": "json" }), Some("decode")),
-        (json!({ "fields": { "a": "id", "b": "client_id" } }), Some("fields.b")),
-    ] {
-        assert_eq!(renderer(keys).definition.key_with_new_payload_feature().as_deref(), expected);
-    }
-}
-
 /// The budget must not depend on wall time, which would make this message a dead letter on a busy machine.
 #[test]
 fn a_day_of_readings_with_many_fields_fits_the_budget() {

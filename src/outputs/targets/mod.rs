@@ -77,7 +77,7 @@ pub(crate) fn open_with(
             Box::new(influx::InfluxTarget::new(keys, &secrets, &dialer).map_err(unreadable)?)
         }
         TargetKeys::Postgres(keys) => {
-            Box::new(postgres::PostgresTarget::new(host, &definition, keys, output.id, &secrets, dialer))
+            Box::new(postgres::PostgresTarget::new(&definition, keys, output.id, &secrets, dialer))
         }
         #[cfg(feature = "kafka")]
         TargetKeys::Kafka(keys) => {

@@ -101,36 +101,3 @@ fn the_largest_messages_reach_every_node_and_outlive_a_restart() {
         cluster.run(0, &["backup", "verify", &backup]);
     });
 }
-
-#[test]
-fn a_cluster_that_writes_format_2_says_what_it_cannot_keep() {
-    const WHY: &str = "need format 3, and the cluster still writes format 2";
-    on_own_nodes(options(1, &[("ROOKERY_CLUSTER__HOLD_FORMAT", "2")]), |cluster| {
-        run(async {
-            let site = Site::create(cluster).await;
-            let registry = site.registry.id();
-            let said = complaint(cluster, &["registry", "update", registry, "--refused-publish", "drop"]);
-            assert!(said.contains(&format!("refused_publish: drop {WHY}")), "{said}");
-            let rule = |pattern| ["registry", "rule", "add", "--registry-id", registry, "--publish", pattern];
-            let said = complaint(cluster, &rule("devices/{id}/#"));
-            assert!(said.contains(&format!("topic rules below devices/{{id}} {WHY}")), "{said}");
-            cluster.run(0, &rule("devices/+/#"));
-
-            let connect = connect(&site.device, "five").version_5(true);
-            let mut device = Client::connected_tcp(&cluster.node(0), &connect).await;
-            let below = format!("devices/{}/level", site.device.id());
-            let large = vec![1; 480 * 1024 + 1];
-            for (what, message) in
-                [("below devices/ID", retained(&below, b"1")), ("480 KiB", retained("devices/a", &large))]
-            {
-                assert_eq!(device.try_publish_message(message).await, Outcome::Refused(0x97), "{what}");
-                cluster.node(0).wait_for_log(|line| line.contains(&format!("{what} {WHY}")), what);
-            }
-            assert_eq!(
-                device.try_publish_message(retained("devices/a", &large[1..])).await,
-                Outcome::Acknowledged
-            );
-            device.publish(&below, &large).await;
-        });
-    });
-}

@@ -4,8 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from certificates import Certificate
-from clients import PASSWORD
-from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
+from fleet_calls import Fleet, with_quotas
 from nodes import Node, cluster, until_whole
 from plant import OUTPUTS, REGISTRY
 from raw_client import RawClient
@@ -18,7 +17,7 @@ from rest import (
     YANDEX,
     encoded,
 )
-from stage import installed, same, succeed, until
+from stage import same, until
 
 from cases.onboarding import check_refused, factory
 
@@ -328,33 +327,6 @@ def fleet_files_exports_and_backups(stage):
     homes.restore()
     same(homes.node.run("export"), exported)
     same(homes.open("alice").try_subscribe("$devices/d1/state", "$devices/d2/state"), [True, False])
-
-
-def before_format_7(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up())
-    node = fleet.node
-    assert "format 7" in node.run("device", "create", "app", "--registry-name", "plant", "--type", "user", code=1)
-    creation = {"registryId": REGISTRY, "name": "app"}
-    fleet.api.refused(FAILED_PRECONDITION, "POST", f"{YANDEX}/devices", creation, {"device-type": "user"})
-    for rule in (READER, {"publish": ["#", "{except}a"]}, {"publish": ["{client_id}"]}):
-        assert "format 7" in fleet.api.refused(FAILED_PRECONDITION, "PUT", RULES, {"rules": [rule]})
-    fleet.registry["rules"] = [{"publish": ["#", "{except}a"]}]
-    assert "format 7" in node.run("apply", "-f", fleet.fleet(), code=1)
-
-    passwords = stage.file("passwords", f"ann:{PASSWORD}\n")
-    succeed(installed("mosquitto_passwd", "mosquitto"), "-U", passwords)
-    acl = stage.file("acl", "user ann\ntopic read news\ntopic write a/#\ntopic deny a/b\npattern write c/%c\n")
-    node.run("import", "mosquitto", "--passwords", passwords, "--acl", acl, "--registry-name", "old", "--out", "old")
-    assert "omitting 2 imported patterns" in node.run("apply", "-f", "old/fleet.yaml")
-
-    def answers():
-        ann = RawClient.recording(node.ports["mqtt"], "ann", "esp")
-        return ann.try_subscribe("news") + ann.publish_all([(it, "x") for it in ("a/a", "a/b", "c/esp")])
-
-    same(answers(), [True, False, False, False])
-    fleet.switch_format(7)
-    node.run("apply", "-f", "old/fleet.yaml")
-    same(answers(), [True, True, False, True])
 
 
 def the_previous_cli_keeps_restrictions(stage):

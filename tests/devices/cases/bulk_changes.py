@@ -1,7 +1,6 @@
 """`twin set --where` and `command send --where`, which behave like a loop over the devices that match."""
 
-from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
-from nodes import Node
+from fleet_calls import with_quotas
 from rollout_calls import IN_PLANT, NO_COUNTS, PUMPS, ROLLOUTS, Pumps, firmware
 from stage import same, until
 from swarm import PART
@@ -182,23 +181,3 @@ def a_command_replaces_or_names_older_rollouts(stage):
     overriding = fleet.until_rollout("old", "done", skipped=2)["overriddenBy"]
     same([it["name"] for it in overriding], ["", newer["name"]])
     fleet.listener("p0001").until_got(b"check", b"install 2.2")
-
-
-def commands_that_format_6_has_deferred(stage):
-    settings = {HOLD_FORMAT: "6", "ROOKERY_QUOTAS__COMMANDS_PER_DEVICE_MAX": "1"}
-    fleet = Pumps(stage, 1, [Node(stage, settings=settings).up()])
-    names = [fleet.bulk(*SEND, step)[0]["name"] for step in "abc"]
-    assert "cancel it instead" in fleet.node.run("rollout", "pause", names[0], *IN_PLANT, code=1)
-    fleet.switch_format(7)
-    until(lambda: fleet.api.get("usage")["history"]["rolloutRecords"] == 3, "the deferred device is recorded")
-    fleet.until_rollout(names[2], "running", pending=1)
-    fleet.listener("p0000").until_got(b"a", b"b", b"c")
-    fleet.until_rollout(names[2], "done", succeeded=1)
-
-
-def during_an_upgrade(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "5"}).up())
-    assert "until all nodes are upgraded" in fleet.node.run(*SEND, "old", *IN_PLANT, "--where", "true")
-    fleet.listener("d1").until_got(b"old")
-    fleet.switch_format(6)
-    fleet.listener("d2").until_got(b"old")

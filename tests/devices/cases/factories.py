@@ -8,11 +8,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding
 from cryptography.x509.name import _ASN1Type as StringType
 from cryptography.x509.oid import NameOID
-from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
-from nodes import Node
+from fleet_calls import AUTHORITIES, Fleet
 from peers import VERSIONS
 from plant import REGISTRY
-from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, YANDEX
+from rest import INVALID_ARGUMENT, YANDEX
 from stage import same
 
 from cases.onboarding import check_refused, factory
@@ -107,7 +106,7 @@ def another_machine_is_no_renewal(stage):
 
 def a_new_host_name_is_a_renewal(stage):
     """A machine with the same serial number was locked out when its next certificate had another DNS name."""
-    fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "4"}).up())
+    fleet, ca = factory(stage)
 
     def issue(serial, host, begins):
         names = [x509.DNSName(f"{host}.plant.example")]
@@ -115,9 +114,6 @@ def a_new_host_name_is_a_renewal(stage):
 
     fleet.connect(issue("1", "hall-1", -9))
     moved = issue("1", "hall-2", -5)
-    # A node of the previous release would reject the entry.
-    check_refused(fleet, moved, "refused-other-machine")
-    fleet.switch_format(5)
     fleet.connect(moved)
     check_refused(fleet, issue("2", "hall-2", -1), "refused-other-machine")
     fleet.restart()
@@ -126,7 +122,7 @@ def a_new_host_name_is_a_renewal(stage):
 
 def the_same_key_is_a_renewal(stage):
     """A machine that kept its key was locked out because its new certificate had another URI."""
-    fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "5"}).up())
+    fleet, ca = factory(stage)
 
     def issue(site, begins, key=None):
         names = [x509.UniformResourceIdentifier(f"urn:example:site:{site}")]
@@ -135,28 +131,10 @@ def the_same_key_is_a_renewal(stage):
     first = issue("north", -9)
     fleet.connect(first)
     moved = issue("south", -5, first.key)
-    # A node of the previous release would reject the entry.
-    check_refused(fleet, moved, "refused-other-machine")
-    fleet.switch_format(6)
     check_refused(fleet, issue("south", -5), "refused-other-machine")
     fleet.connect(moved)
     fleet.restart()
     same(fleet.fingerprints(fleet.id_of("TX-100")), [moved.fingerprint])
-
-
-def before_and_after_format_4(stage):
-    fleet, ca = factory(stage, Node(stage, settings={HOLD_FORMAT: "3"}).up())
-    fleet.connect(machine(ca, "1", -9))
-    check_refused(fleet, machine(ca, "2", -5), "refused-other-machine")
-    second = {"name": "second", "certificate": authority(stage, "Second").pem, "nameFrom": "san_dns"}
-    calls = [("POST", AUTHORITIES, second), ("PATCH", SETTINGS, {"rejectExpiredCertificates": True})]
-    for call in calls:
-        assert "format 4" in fleet.api.refused(FAILED_PRECONDITION, *call)
-    fleet.switch_format(4)
-    for call in calls:
-        fleet.api.call(*call)
-    check_refused(fleet, machine(ca, "2", -5), "refused-other-machine")
-    fleet.connect(machine(ca, "1", -1))
 
 
 def string_types(stage):

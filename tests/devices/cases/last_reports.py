@@ -2,8 +2,7 @@
 
 import json
 
-from fleet_calls import HOLD_FORMAT, Fleet
-from nodes import Node
+from fleet_calls import Fleet
 from stage import same, until
 
 IN_PLANT = ("--registry-name", "plant")
@@ -52,21 +51,11 @@ def thresholds_and_disabled_devices(stage):
     same(fleet.gauge("devices_silent"), 0)
 
 
-def bulk_changes_need_format_7(stage):
-    """A leader of the previous release could not compile the selector, and the change would stall."""
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up())
+def bulk_changes_select_by_them(stage):
+    fleet = Fleet(stage)
     where = 'last_report_s >= 0 && !silent && !disabled && device.id == "d1"'
 
-    def patch(selector, code=0):
-        return fleet.node.run("twin", "set", *IN_PLANT, "--where", selector, json.dumps({"interval": 30}), code=code)
-
     same(fleet.names(where=where), ["pump-1"])
-    assert "format 7" in patch(where, code=1)
-    # The same words in a string are no variables.
-    patch('device.id == "d2" && device.name != "silent"')
-    until(lambda: fleet.twin("d2")["configVersion"], "the patch of d2")
-
-    fleet.switch_format(7)
-    patch(where)
+    fleet.node.run("twin", "set", *IN_PLANT, "--where", where, json.dumps({"interval": 30}))
     until(lambda: fleet.twin("d1")["configVersion"], "the patch of d1")
     same(fleet.twin("d3")["configVersion"], 0)

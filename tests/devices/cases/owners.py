@@ -3,11 +3,10 @@
 import hashlib
 import json
 
-from fleet_calls import HOLD_FORMAT, with_quotas
-from nodes import Node, cluster
+from fleet_calls import with_quotas
+from nodes import cluster
 from peers import connect_once
 from plant import REGISTRY
-from rest import FAILED_PRECONDITION
 from stage import same, until
 
 from cases.applications import OWNERS, READER, SERVICE, USER, Homes, texts
@@ -63,11 +62,9 @@ def presence_on_three_nodes(stage):
     same(presence_fields(backend), {frozenset()})
 
 
-def pending_settings_need_a_rule_and_format_8(stage):
+def pending_settings_need_a_rule(stage):
     """No rule could let a second phone see what the first had set."""
-    homes = Homes(stage, Node(stage, settings={HOLD_FORMAT: "7"}).up())
-    assert "format 8" in homes.set_rules(OWNERS, SETTINGS, code=FAILED_PRECONDITION)
-    homes.switch_format(8)
+    homes = Homes(stage)
     for topic in ("d1/config/app", "d1/config/wifi", "d2/config/app"):
         homes.publish(f"$devices/{topic}", topic.encode())
     homes.report(b"end")

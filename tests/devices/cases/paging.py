@@ -5,8 +5,8 @@ import os
 from random import Random
 
 import listings
-from fleet_calls import HOLD_FORMAT, Fleet
-from nodes import Node, cluster, until_whole
+from fleet_calls import Fleet
+from nodes import cluster, until_whole
 from rest import INVALID_ARGUMENT, Api
 from stage import same, until
 
@@ -103,9 +103,8 @@ def totals_and_errors(stage):
     same(fleet.search(where=where, pageToken=token)["total"], 6)
 
     for path, query in (("certificates", {}), ("devices", {"order": "REGISTRY"}), (listings.ALIASES, {})):
-        for bad in (token, "at--1", "~", "c~1~AA~1", "день"):
+        for bad in (token, "at-1", "~", "c~1~AA~1", "день"):
             assert "page_token" in fleet.api.refused(INVALID_ARGUMENT, "GET", path, **query, pageToken=bad)
-    same(fleet.search(where=where, pageToken=f"at-{2**64 - 1}")["devices"], [])
 
 
 def a_token_grants_no_access(stage):
@@ -125,18 +124,6 @@ def started_listings(fleet, random):
     for listing in found:
         fill(listing, fleet.api)
     return [(it, it.keys(fill(it, fleet.api)), it.page(fleet.api, 1)[1]) for it in found]
-
-
-def tokens_from_before_format_8(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "7"}).up())
-    started = started_listings(fleet, seeded())
-    for listing, keys, token in started:
-        assert "~" not in token, f"release 0.7.0 cannot read {token}"
-        same(keys_of_pages(listing, [fleet.api]), keys)
-    assert fleet.search(where="true", skipTotal="true", pageSize=1)["nextPageToken"].startswith("at-")
-    fleet.switch_format(8)
-    for listing, keys, token in started:
-        same(keys_of_pages(listing, [fleet.api], token), keys[1:])
 
 
 def beside_the_previous_release(stage):

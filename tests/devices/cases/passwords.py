@@ -84,16 +84,6 @@ def only_generated_passwords_get_a_fast_hash(stage):
         same([slow_hashes_for(each, *login, ACCEPTED) for login in logins], [0] * 5)
 
 
-def no_fast_hash_before_format_5(stage):
-    """A node of the previous release could not verify a fast hash."""
-    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "4"}).up()
-    logins = create_with_generated_passwords(node)
-    same(hash_counts(node), (0, 6))
-    same(slow_hashes_for(node, *logins[0], ACCEPTED), 1)
-    file = fleet_file(stage, moved={"hash": f"{FAST}{'A' * 22}${'A' * 43}"})
-    assert "need format 5" in node.run("apply", "-f", file, code=1)
-
-
 def overload(stage):
     """Hashes were spent on clients that had left, and `status` reported no problem."""
     # On one core, the node has one hashing thread.

@@ -8,18 +8,18 @@ import re
 import grpc
 from certificates import Certificate, authority
 from clients import PASSWORD
-from fleet_calls import HOLD_FORMAT, Fleet
+from fleet_calls import Fleet
 from google.protobuf import (
     descriptor_pb2,
     descriptor_pool,
     json_format,
     message_factory,
 )
-from nodes import TOKEN, Node
+from nodes import TOKEN
 from plant import OUTPUTS, REGISTRY
 from queue_calls import EVENTS, QueueFleet, id_in
 from receiver import Receiver
-from rest import FAILED_PRECONDITION, NOT_FOUND, OK, PERMISSION_DENIED, YANDEX, encoded
+from rest import NOT_FOUND, OK, PERMISSION_DENIED, YANDEX, encoded
 from rollout_calls import ROLLOUTS
 from stage import HOST, PATIENCE_S, same, succeed, until
 
@@ -358,8 +358,8 @@ def command_line(stage):
     assert "READER" in listed and "default=reader" in listed, listed
 
 
-def before_format_7(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up())
+def the_role_is_stored(stage):
+    fleet = Fleet(stage)
     provider = Receiver(stage, lambda _: 404)
     tokens = [{"role": "READER"}, {"role": "VIEWER", "grants": [{"folderId": "default", "role": "READER"}]}]
     issuers = [
@@ -367,11 +367,6 @@ def before_format_7(stage):
         for mapping in ({"role": "reader"}, {"grants": {"default": "reader"}})
     ]
     calls = [("POST", "tokens", it) for it in tokens] + [("PUT", "issuers/company", it) for it in issuers]
-    for call in calls:
-        error = fleet.api.refused(FAILED_PRECONDITION, *call)
-        assert "reader" in error and "format 7" in error, error
-
-    fleet.switch_format(7)
     for call in calls:
         fleet.api.call(*call)
     reader = fleet.caller(role="READER")

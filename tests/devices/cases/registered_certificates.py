@@ -5,10 +5,9 @@ import itertools
 from certificates import authority
 from cryptography import x509
 from cryptography.x509.oid import NameOID
-from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
-from nodes import Node
+from fleet_calls import AUTHORITIES, Fleet
 from plant import REGISTRY
-from rest import FAILED_PRECONDITION, INVALID_ARGUMENT, YANDEX
+from rest import INVALID_ARGUMENT, YANDEX
 from stage import same
 
 from cases.onboarding import check_refused, factory
@@ -99,16 +98,6 @@ def option_in_fleet_files(stage):
     fleet.node.run("apply", "-f", fleet.fleet(), token=editor)
     same(renews(fleet), True)
     fleet.change(authorities=[entry | {"renew_registered": False}])
-    same(renews(fleet), False)
-
-
-def option_before_format_7(stage):
-    fleet, ca = (Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up()), authority(stage))
-    body = {"name": "factory", "certificate": ca.pem}
-    assert "format 7" in fleet.api.refused(FAILED_PRECONDITION, "POST", AUTHORITIES, body | {"renewRegistered": True})
-    fleet.registry["authorities"] = [body | {"renew_registered": True}]
-    assert "format 7" in fleet.node.run("apply", "-f", fleet.fleet(), code=1)
-    fleet.change(authorities=[body | {"renew_registered": False}])
     same(renews(fleet), False)
 
 

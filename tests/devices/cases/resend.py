@@ -6,7 +6,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from clients import properties
-from fleet_calls import HOLD_FORMAT, Fleet
+from fleet_calls import Fleet
 from nodes import Node, cluster
 from plant import REGISTRY
 from rest import (
@@ -134,18 +134,6 @@ def a_newer_config_is_never_overtaken(stage):
     until(lambda: len(pump.heard()) >= 41 + resends, "all configs")
     numbers = [json.loads(it)["n"] for it in pump.payloads()]
     same((numbers, fleet.twin()["config"]), (sorted(numbers), {"n": 40}))
-
-
-def needs_format_10(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "9"}).up())
-    fleet.patch({"a": 1})
-    assert "format 10" in fleet.node.run("twin", "resend", "pump-1", code=1)
-    fleet.api.refused(FAILED_PRECONDITION, "POST", "devices/d1/twin:resend", {})
-    fleet.switch_format(10)
-    same(fleet.node.json("twin", "resend", "pump-1")["configs"], 1)
-    # The log with the command replays.
-    fleet.restart()
-    same(fleet.twin()["config"], {"a": 1})
 
 
 def live_messages_pass_50000_children(stage):

@@ -10,12 +10,11 @@ from clients import ACCEPTED, NOT_AUTHORIZED, UNAVAILABLE
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
-from fleet_calls import AUTHORITIES, HOLD_FORMAT, Fleet
-from nodes import Node, cluster
+from fleet_calls import AUTHORITIES, Fleet
+from nodes import cluster
 from peers import answered, connect_once
 from plant import REGISTRY
 from rest import (
-    FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
@@ -305,21 +304,3 @@ def a_large_list(stage):
     fleet.restore()
     assert "50000" in fleet.node.run("registry", "authority", "list", "plant")
     check_refused(fleet, last, REVOKED)
-
-
-def before_format_10(stage):
-    fleet, ca = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "9"}).up()), authority(stage)
-    body, crl = {"name": "factory", "certificate": ca.pem}, {"crl": encoded(ca.crl(1).read_bytes())}
-    for fields in (crl, {"strict": True}):
-        assert "format 10" in fleet.api.refused(FAILED_PRECONDITION, "POST", AUTHORITIES, body | fields)
-    # This is the CLI's own error: a node of the previous release would ignore the flag.
-    for flags in (["--strict"], ["--crl-file", ca.crl()]):
-        assert "release 0.10 or later" in fleet.node.run(*ADD, "--certificate-file", ca.file, *flags, code=1)
-    settings = {"rejectExpiredCertificates": True, "disconnectExpiredCertificates": True}
-    assert "format 10" in fleet.api.refused(FAILED_PRECONDITION, "PATCH", f"spaces/{REGISTRY}/settings", settings)
-    fleet.trust(ca, admit="any")
-    early = ca.issue("early")
-    fleet.connect(early)
-    fleet.switch_format(10)
-    same(revoke(fleet, ca.crl(early))["affected_devices"], 1)
-    check_refused(fleet, early, REVOKED)

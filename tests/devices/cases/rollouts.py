@@ -2,8 +2,7 @@
 
 import json
 
-from fleet_calls import HOLD_FORMAT, Fleet, with_quotas
-from nodes import Node
+from fleet_calls import with_quotas
 from rest import (
     ALREADY_EXISTS,
     FAILED_PRECONDITION,
@@ -284,11 +283,3 @@ def restart_and_restore(stage):
     same(fleet.swarm.given("2"), fleet.pumps[:2])
     fleet.control("resume", "v2")
     fleet.until_rollout("v2", "done", succeeded=4)
-
-
-def refused_before_format_5(stage):
-    settings = {HOLD_FORMAT: "4", "ROOKERY_QUOTAS__ROLLOUT_RECORDS_MAX": "5"}
-    fleet = Fleet(stage, Node(stage, settings=settings).up())
-    refusal = fleet.api.refused(FAILED_PRECONDITION, "POST", ROLLOUTS, {"spec": {"config": {"a": 1}}})
-    assert "rollouts need format 5" in refusal
-    same(fleet.api.get(ROLLOUTS)["rollouts"], [])

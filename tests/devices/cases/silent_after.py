@@ -1,9 +1,8 @@
 """The registry setting `silent_after` in the API, in storage and during an upgrade."""
 
-from fleet_calls import HOLD_FORMAT, Fleet
-from nodes import Node
+from fleet_calls import Fleet
 from plant import REGISTRY
-from rest import FAILED_PRECONDITION, INVALID_ARGUMENT
+from rest import INVALID_ARGUMENT
 from stage import same
 
 SETTINGS = f"spaces/{REGISTRY}/settings"
@@ -36,24 +35,6 @@ def restart_and_restore(stage):
     fleet.restart()
     same(stored(fleet), THRESHOLDS)
     fleet.restore()
-    same(stored(fleet), THRESHOLDS)
-
-
-def before_format_7(stage):
-    """A node of release 0.6 would ignore the setting. Turning it off needs no new format."""
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "6"}).up())
-    node = fleet.node
-    fleet.change(silent_after="never")
-    node.run("registry", "update", "plant", "--silent-after", "never")
-    assert "format 7" in fleet.api.refused(FAILED_PRECONDITION, "PATCH", SETTINGS, {"silentAfter": "2h"})
-    assert "format 7" in node.run("registry", "create", "new", "--silent-after", "2h", code=1)
-    same([it["name"] for it in node.json("registry", "list")], ["plant"])
-    fleet.registry["silent_after"] = THRESHOLDS
-    assert "format 7" in node.run("apply", "-f", fleet.fleet(), code=1)
-    same(stored(fleet), "never")
-
-    fleet.switch_format(7)
-    fleet.change()
     same(stored(fleet), THRESHOLDS)
 
 

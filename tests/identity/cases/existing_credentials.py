@@ -133,23 +133,3 @@ def status_only(stage):
         fleet.check_rejected("authenticator-unavailable", UNAVAILABLE, EXTERNAL, "meter")
     # This service denies a wrong password in the body of a 200.
     assert "allowed a random username" in fleet.node.run("authenticator", "test", "legacy", code=1)
-
-
-def before_format_7(stage):
-    """A node of release 0.6 would ignore both settings."""
-    node = MqttFleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "6"}).up()).node
-    service = {"url": Service(stage).authenticator()["url"], "registry": REGISTRY}
-    same(node.rest("PUT", "/rookery/v1/authenticators/legacy", service)[0], 200)
-    for path, settings in [
-        ("authenticators/legacy", service | {"statusOnly": True}),
-        ("issuers/backend", {"url": ISSUER, "sharedSecret": {"value": SECRET}}),
-    ]:
-        assert "format 7" in node.rest("PUT", f"/rookery/v1/{path}", settings)[1]["message"]
-
-
-def before_format_8(stage):
-    """A node of release 0.7 would reject the tokens that other nodes accept."""
-    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "7"}).up()
-    settings = {"sharedSecret": {"value": SECRET}}
-    assert "format 8" in node.rest("PUT", "/rookery/v1/issuers/backend", settings)[1]["message"]
-    same(node.rest("PUT", "/rookery/v1/issuers/backend", settings | {"url": ISSUER})[0], 200)

@@ -89,11 +89,3 @@ def a_repeated_import_disconnects_only_changed_users(stage: Stage) -> None:
     node.run("apply", "-f", stage.folder / "users")
     assert client.try_publish("$me/device/events")
     same([connack(node, "changed", it) for it in ("two", "three")], [BAD_LOGIN, ACCEPTED])
-
-
-def before_format_10(stage: Stage) -> None:
-    """A node of release 0.9 would reject the passwords that other nodes accept."""
-    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "9"}).up()
-    for folder in import_all(node)[:2]:
-        assert "format 10" in node.run("apply", "-f", folder, code=1)
-    same(node.rest("GET", "/rookery/v1/devices")[1].get("devices", []), [])

@@ -252,18 +252,3 @@ def replicated(stage):
     for node in others:
         until(lambda node=node: stored(node) == before, f"{node.name} has the same settings")
         fleet.check_secrets_work(node)
-
-
-def before_format_4(stage):
-    hold = "ROOKERY_CLUSTER__HOLD_FORMAT"
-    node, fleet = Node(stage, settings={hold: "3"}).up(), Definitions(stage)
-    for keys in ({"issuers": None}, {"authenticators": None}):
-        assert "format 4" in node.run("apply", "-f", fleet.file(**keys), code=1)
-    assert "format 4" in node.rest("PUT", f"{ISSUERS}/a", {"url": fleet.company["url"]})[1]["message"]
-    assert "format 4" in node.rest("DELETE", f"{AUTHENTICATORS}/a")[1]["message"]
-    same((names(node), node.json("registry", "list")), ([], []))
-    node.stop()
-    del node.environment[hold]
-    node.up()
-    until(lambda: node.attempt("apply", "-f", fleet.file()).returncode == 0, "the cluster writes format 4")
-    same(names(node), ALL)

@@ -151,27 +151,3 @@ def other_credentials(stage: Stage) -> None:
         service.response = 200, ALLOW | {"labels": labels}
         meters.append(fleet.connect(EXTERNAL, "meter"))
     same([writable_sites(meter) for meter in meters], [["riga"], [], ["oslo"]])
-
-
-def before_format_5(stage: Stage) -> None:
-    hold = "ROOKERY_CLUSTER__HOLD_FORMAT"
-    node = Node(stage, settings={hold: "4"}).up()
-    app = App(stage, node=node)
-    # Nodes of the previous release know only the device's labels, and all nodes must decide alike.
-    phone = app.connect("oslo", session="phone")
-    app.connect("riga")
-    same(writable_sites(phone), ["riga"])
-    assert phone.try_subscribe("#")
-    phone.leave()
-    app.broadcast()
-    for new in (issuer(app.provider, {"require": {"a": "b"}}, {}), issuer(app.provider, discovery_url=app.provider.url)):
-        assert "format 5" in node.rest("PUT", "/rookery/v1/issuers/company", new)[1]["message"]
-
-    node.stop()
-    del node.environment[hold]
-    node.up()
-    until(lambda: app.fleet.get("cluster")["format"] >= 5, "the cluster writes format 5")
-    phone = app.connect("riga", session="phone")
-    phone.message(b"riga")
-    app.connect("oslo")
-    same(writable_sites(phone), ["riga"])

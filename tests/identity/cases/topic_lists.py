@@ -212,14 +212,3 @@ def invalid_settings(stage: Stage) -> None:
     ]:
         status, body = node.rest("PUT", f"/rookery/v1/{path}", settings)
         assert status == 400 and expected in body["message"], body
-
-
-def before_format_10(stage: Stage) -> None:
-    """A node of release 0.9 would drop the lists."""
-    node = MqttFleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "9"}).up()).node
-    for path, settings in [
-        ("authenticators/a", {"url": Service(stage).authenticator()["url"], "registry": REGISTRY, "topicsFrom": PATHS}),
-        ("issuers/a", {"url": ISSUER, "sharedSecret": {"value": SECRET}, "mqtt": [BINDING]}),
-    ]:
-        assert "format 10" in node.rest("PUT", f"/rookery/v1/{path}", settings)[1]["message"]
-    assert "format 10" in node.run("registry", "rule", "add", REGISTRY, "--publish", "{listed}#", code=1)

@@ -29,7 +29,7 @@ use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::version::Version;
 use rookery_engine::observe::connection_log::ConnectionLog;
-use rookery_engine::store::{self, FORMATS, Feature, Release, StoreOptions};
+use rookery_engine::store::{self, FORMATS, Release, StoreOptions};
 use rookery_engine::verify::password::{PasswordVerifier, VerifierSettings};
 use rookery_engine::verify::throttle::{Throttle, ThrottleSettings};
 use tokio::runtime::Builder;
@@ -92,8 +92,6 @@ impl World {
             .propose(Command::Mutate(create_broker(&certificate)))
             .await
             .map_err(|error| anyhow::anyhow!("the broker cannot be created: {error:?}"))?;
-        // Before it there are no subscriptions with QoS 2 either.
-        catalog.until_supported(Feature::MQTT_5).await?;
         let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default(), Arc::default())?);
         let throttle = Arc::new(Throttle::new(ThrottleSettings::default()));
         let authenticator = Authenticator::new(catalog.clone(), verifier, throttle);

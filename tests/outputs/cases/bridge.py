@@ -102,7 +102,7 @@ def shared_subscription(stage, mosquitto):
     until(lambda: plant.status().get("discarded"), plant.status)
 
 
-def overlap_needs_mqtt_5_and_format_7(stage, mosquitto):
+def overlap_needs_mqtt_5(stage, mosquitto):
     plant, proxy = Plant(stage), OldBroker(stage, mosquitto.plain)
     shared = {"topics": ["#"]} | mosquitto.output(receive=["$share/sites/plant/#"])
     assert "loop" in plant.node.run("apply", "-f", plant.fleet(out=shared), code=1)
@@ -112,9 +112,6 @@ def overlap_needs_mqtt_5_and_format_7(stage, mosquitto):
     plant.client().publish(b"waits")
     plant.until_problem("needs MQTT 5")
     same(mosquitto.centre.heard(), [])
-
-    held = Plant(stage, Node(stage, "held", settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "6"}).up())
-    assert "format 7" in held.node.run("apply", "-f", held.fleet(out=keys), code=1)
 
 
 class TwoWay:

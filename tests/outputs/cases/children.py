@@ -295,13 +295,3 @@ def backlogs_over_the_quota(stage):
         reader.until_heard(topic, payloads[-1])
         same(without_repeats(payload for it, payload in reader.heard() if it == topic), payloads)
     until(lambda: hub.try_publish("ballast"), "devices can publish again")
-
-
-def needs_format_8(stage):
-    site = Site(stage, ROOKERY_CLUSTER__HOLD_FORMAT="7")
-    assert "format 8" in site.node.run("apply", "-f", site.fleet(out=child()), code=1)
-    assert "format 8" in site.node.rest("PUT", f"{OUTPUTS}/out", child())[1]["message"]
-    site.node.stop()
-    del site.node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
-    site.node.up()
-    until(lambda: site.node.attempt("apply", "-f", site.fleet(out=child())).returncode == 0, "format 8")

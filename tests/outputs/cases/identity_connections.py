@@ -3,8 +3,7 @@
 import base64
 import json
 
-from nodes import Node
-from plant import OUTPUTS, Plant
+from plant import Plant
 from receiver import Receiver
 from stage import same
 
@@ -45,15 +44,3 @@ def proxy_and_plain_http(stage):
     same({request.headers["proxy-authorization"] for request in receiver.requests}, {f"Basic {credentials}"})
     moved = proxy | {"url": Receiver(stage).url.removesuffix("/hook"), "password": {"keep": True}}
     assert "must be given again" in apply(code=1, proxy=moved, tls=False)
-
-
-def new_settings_wait_for_format_5(stage):
-    """A node of release 0.4 would bypass the proxy, and could not run the output."""
-    node = Plant(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "4"}).up()).node
-    url = Receiver(stage).url.removesuffix("/hook")
-    same(node.rest("PUT", AUTHENTICATOR, {"url": url, "registry": "plant", "tls": False})[0], 200)
-    for path, settings in [
-        (ISSUER, {"url": url, "proxy": {"url": url}}),
-        (f"{OUTPUTS}/out", {"http": {"secretUrl": {"value": url}}}),
-    ]:
-        assert "format 5" in node.rest("PUT", path, settings)[1]["message"]

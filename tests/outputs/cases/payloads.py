@@ -163,13 +163,12 @@ def sparkplug(recipes):
 
 
 def flawed_expressions(stage):
-    """A wrong call used to be accepted silently. A function that release 0.4 lacks must wait for format 5."""
-    plant = Plant(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "4"}).up())
+    """A wrong call used to be accepted silently."""
+    plant = Plant(stage)
     target = {"http": {"url": Receiver(stage).url}}
     for when, code, expected in [
         ("int(text, 16) > 1", 1, "int must be called as int(VALUE)"),
         ("qos == 1 || int(text, 16) > 1", 0, "warning: when: int must be called as int(VALUE)"),
-        ("to_unix(time) > 1", 1, "format 5"),
     ]:
         applied = plant.node.attempt("apply", "-f", plant.fleet(out=target | {"when": when}))
         assert applied.returncode == code and expected in applied.stderr, applied

@@ -3,15 +3,12 @@
 import json
 import os
 import re
-import ssl
 import time
-import urllib.request
 
 from clients import PASSWORD, properties
-from nodes import TOKEN
 from plant import OUTPUTS, REGISTRY, Plant
 from receiver import Receiver
-from stage import HOST, same, until
+from stage import same, until
 
 from cases.children import JWT_SECRET, Site, child, device, with_keys
 
@@ -258,35 +255,16 @@ def in_a_broker_namespace(stage):
     until(lambda: plant.node.json("output", "get", "web")["status"]["sent"] == 1, "the webhook gets the copy")
 
 
-def export_for_format(node, known_format):
-    url = f"https://{HOST}:{node.ports['api']}/rookery/v1/fleet:export?knownFormat={known_format}"
-    request = urllib.request.Request(url, headers={"authorization": f"Bearer {TOKEN}"})
-    with urllib.request.urlopen(request, context=ssl.create_default_context(cafile=node.data / "pki/ca.pem")) as answer:
-        return answer.read().decode()
-
-
-def needs_format_9(stage):
-    """A CLI of format 8 drops the new keys from an export, so that export must be invalid. Later CLIs keep them."""
-    site = Site(stage, ROOKERY_CLUSTER__HOLD_FORMAT="8")
+def exported_by_the_previous_cli(stage):
+    site = Site(stage)
     node, current = site.node, stage.program
     with_new_keys = [
         republish("a", "'b'"),
         *(with_keys(child(), **it) for it in ({"merge": True}, {"payload": "json"}, {"source_properties": True})),
     ]
-    for keys in [*with_new_keys, child(name="addressee.name"), child(name="topic.replace('/', '-')")]:
-        assert "format 9" in node.run("apply", "-f", site.fleet(out=keys), code=1)
-        assert "format 9" in node.rest("PUT", f"{OUTPUTS}/out", keys)[1]["message"]
-    bulk = ["twin", "set", "--registry-name", "plant", '{"a":1}', "--where", "device.id.replace('d', '') == '1'"]
-    assert "format 9" in node.run(*bulk, code=1)
-    site.apply(out=with_keys(child(), merge=False))
-    node.stop()
-    del node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
-    node.up()
-    until(lambda: node.rest("PUT", f"{OUTPUTS}/out", with_new_keys[0])[0] == 200, "format 9")
     for keys in with_new_keys:
         site.apply(out=keys)
         stored = node.json("export")
-        assert "export again with rookery 0.9" in export_for_format(node, 8)
         stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
         same(node.json("export"), stored)
         stage.program = current

@@ -1,12 +1,11 @@
-"""Outputs in a cluster that still writes format 3, and on the way from the previous release."""
+"""Outputs on the way from the previous release."""
 
 import json
 import os
 
-from nodes import Node, cluster, until_serving, until_whole
-from plant import Plant, check_arrivals, numbered
+from nodes import cluster, until_serving, until_whole
+from plant import Plant
 from proxies import CommitProxy
-from receiver import Receiver
 from stage import until
 from traffic import Traffic
 
@@ -21,34 +20,6 @@ def until_newest_format(node):
         return ended.returncode == 0 and json.loads(ended.stdout)["format"] == NEWEST_FORMAT
 
     until(writes_newest_format, f"the cluster is healthy and writes format {NEWEST_FORMAT}")
-
-
-def held_format(stage, database):
-    """New keys are refused. After a disk restore, messages that look like duplicates are kept as dead letters."""
-    plant = Plant(stage, Node(stage, settings={HOLD_FORMAT: "3"}).up())
-    with_new_key = plant.fleet(web=Receiver(stage).output({"method": "PUT"}))
-    assert "format 4" in plant.node.run("apply", "-f", with_new_key, code=1)
-    for keys in ({"decode": "cbor"}, {"when": "json.?a.hasValue()"}, {"when": "client_id != ''"}):
-        assert "format 4" in plant.node.run("apply", "-f", plant.fleet(out=database.output() | keys), code=1)
-    plant.apply(out=database.output())
-    plant.client().publish({"n": 0})
-    plant.until_status(waiting=0, sent=1)
-    plant.snapshot_disk()
-    plant.client().publish(*numbered(range(1, 10)))
-    plant.until_status(waiting=0, sent=9)
-    plant.restore_disk()
-    plant.client().publish(*numbered(range(10, 13)))
-    plant.until_status(waiting=0, sent=0, dead=3)
-    assert "ahead of the queue" in plant.dead_letters()[0]["error"]
-
-    plant.node.stop()
-    del plant.node.environment[HOLD_FORMAT]
-    plant.node.up()
-    plant.until_status(dead=3)
-    until_newest_format(plant.node)
-    plant.node.run("apply", "-f", with_new_key)
-    plant.node.run("output", "dead", "retry", "out")
-    check_arrivals(database, {"d1": list(range(13))})
 
 
 def from_previous_release(stage, database):

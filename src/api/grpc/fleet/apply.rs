@@ -20,7 +20,6 @@ use rookery_engine::domain::catalog::{
     Rejection,
 };
 use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
-use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
 use rookery_proto::google::rpc;
@@ -35,7 +34,7 @@ use super::conflict;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
-use super::screening::{RevivalPolicy, Screening, repeated_warnings};
+use super::screening::{RevivalPolicy, Screening};
 use super::superseded;
 use super::target::PutTarget;
 use super::warnings::PermissionWarnings;
@@ -124,7 +123,6 @@ struct Apply {
     created: u64,
     updated: u64,
     refused: u64,
-    revivals: usize,
     warnings: PermissionWarnings,
 }
 
@@ -185,10 +183,7 @@ impl ApplyContext {
     }
 
     async fn delete(self, device: Arc<Device>, subject: SmolStr) -> Result<Arc<Device>, StoreError> {
-        let change = match self.catalog.supports(Feature::PRUNE_RECORDS) {
-            true => Change::PruneDevice { id: device.id.clone() },
-            false => Change::DeleteDevice { id: device.id.clone() },
-        };
+        let change = Change::PruneDevice { id: device.id.clone() };
         let (at, operation_id) = (clock::now(), OperationId::new(fresh_id()));
         let mutation = Mutation { at, operation_id, subject, idempotency_key: None, change };
         match self.machine.make(&Command::Mutate(mutation)).await {
@@ -244,7 +239,6 @@ impl Apply {
             created: 0,
             updated: 0,
             refused: 0,
-            revivals: 0,
             warnings: PermissionWarnings::default(),
         }
     }
@@ -404,21 +398,18 @@ impl Apply {
         match outcome {
             Ok((command, result, revivals)) => {
                 self.remember(number, &command, &result);
-                let topic_warnings = repeated_warnings(&revivals, &mut self.revivals);
                 let answer = pb::ApplyResponse {
                     number,
                     change: change_of(result.change).into(),
                     details: result.differences.iter().map(ToString::to_string).collect(),
                     id: result.id.to_string(),
                     new_passwords: result.new_passwords().map(ToString::to_string).collect(),
-                    accepts_fast_hashes: result.new_passwords().next().is_some()
-                        && self.shared.catalog.supports(Feature::FAST_HASHES),
+                    accepts_fast_hashes: result.new_passwords().next().is_some(),
                     permission_warnings: self
                         .shared
                         .machine
                         .read(|it| self.warnings.of_put(it, &command, &result)),
                     superseded_certificates,
-                    topic_warnings,
                     revivals,
                     ..pb::ApplyResponse::default()
                 };

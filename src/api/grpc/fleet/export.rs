@@ -9,11 +9,10 @@ use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
-use rookery_engine::store::features::{FORMAT_8, Feature};
 use rookery_outputs::gateways::GatewayBinding;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::api::access::decision::denied;
 use crate::api::convert::fleet::{
@@ -25,15 +24,10 @@ use crate::api::convert::output::keys_to_pb;
 /// The number of devices per page.
 const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);
 
-/// The `format` of an output whose settings the client would drop. Applying the file then fails with this text, while
-/// scheduled exports keep working.
-const INCOMPLETE: &str = "incomplete, export again with rookery 0.9 or later";
-
 /// The position of a running export.
 struct ExportCursor {
     catalog: Catalog,
     without_passwords: bool,
-    known_format: u32,
     registries: VecDeque<Arc<Registry>>,
     brokers: VecDeque<Arc<Broker>>,
     /// The next page of devices of the registry that was sent last.
@@ -55,22 +49,11 @@ pub(super) fn check_access(token: &ApiToken, request: &pb::ExportRequest) -> Res
     )))
 }
 
-/// The newest data format whose settings the client keeps. CLIs before 0.9 identify themselves only by their library.
-pub(super) fn known_format(request: &Request<pb::ExportRequest>) -> u32 {
-    let user_agent = request.metadata().get("user-agent");
-    match request.get_ref().known_format {
-        0 if user_agent.is_some_and(|agent| agent.as_bytes().starts_with(b"tonic/")) => FORMAT_8,
-        0 => u32::MAX,
-        format => format,
-    }
-}
-
 /// Streams the catalog's objects in creation order, which is preserved when the export is applied elsewhere.
 pub(super) fn objects(
     catalog: Catalog,
     request: &pb::ExportRequest,
     is_global_admin: bool,
-    known_format: u32,
 ) -> impl Stream<Item = Result<pb::FleetObject, Status>> + use<> {
     let is_selected = |folder_id: &str| request.folder_id.is_empty() || request.folder_id == folder_id;
     let mut registries: Vec<_> = catalog
@@ -93,7 +76,6 @@ pub(super) fn objects(
         if is_global_admin && request.folder_id.is_empty() { identities(&catalog) } else { Vec::new() };
     let export = ExportCursor {
         without_passwords: request.without_passwords,
-        known_format,
         registries: registries.into(),
         brokers: brokers.into(),
         devices: None,
@@ -154,10 +136,7 @@ impl ExportCursor {
 
     fn take_outputs(&mut self, space: &SpaceId) {
         for output in self.catalog.outputs_of(space) {
-            let mut keys = keys_to_pb(output);
-            if keys.has_fields_of_0_9() && !Feature::OUTPUT_SETTINGS_0_9.is_in(self.known_format) {
-                keys.format = INCOMPLETE.to_owned();
-            }
+            let keys = keys_to_pb(output);
             self.ready.push_back(pb::FleetObject { object: Some(pb::fleet_object::Object::Output(keys)) });
         }
     }

@@ -79,12 +79,11 @@ impl FleetService for FleetApi {
         &self,
         request: Request<pb::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let known_format = export::known_format(&request);
         let (call, request) = accept(request)?;
         export::check_access(&call.caller.token, &request)?;
         tracing::info!(subject = %call.caller.token.id, "Export fleet");
         let view = self.backend.catalog.view();
         let is_global_admin = call.caller.token.allows(ApiAction::Administer);
-        Ok(Response::new(Box::pin(export::objects(view, &request, is_global_admin, known_format))))
+        Ok(Response::new(Box::pin(export::objects(view, &request, is_global_admin))))
     }
 }

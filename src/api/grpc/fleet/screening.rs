@@ -10,9 +10,6 @@ use crate::api::validate::FieldViolation;
 /// The field of the error for an object that `no_revive` rejects.
 pub(super) const NO_REVIVE: &str = "no_revive";
 
-/// Maximum number of revivals that one call repeats for older clients, which print every warning.
-const REPEATED_MAX: usize = 10;
-
 /// How one call treats deletions and revocations.
 #[derive(Clone, Copy)]
 pub(super) struct RevivalPolicy {
@@ -74,35 +71,5 @@ impl Screening {
         let revived = self.revivals.iter().filter(|it| !it.is_skipped);
         let texts: Vec<&str> = revived.map(|it| it.text.as_str()).collect();
         (!texts.is_empty()).then(|| FieldViolation::new(NO_REVIVE, texts.join("; ")))
-    }
-}
-
-/// The warnings for clients that do not know `ApplyResponse.revivals`. `seen` counts the revivals of the call.
-pub(super) fn repeated_warnings(revivals: &[pb::Revival], seen: &mut usize) -> Vec<String> {
-    const MORE: &str = "the file lists more deleted or revoked devices and credentials: use release 0.7 or later \
-                        of the CLI to see all of them";
-    let mut warnings = Vec::new();
-    for revival in revivals {
-        *seen += 1;
-        if *seen <= REPEATED_MAX {
-            warnings.push(revival.text.clone());
-        } else if *seen == REPEATED_MAX + 1 {
-            warnings.push(MORE.to_owned());
-        }
-    }
-    warnings
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn older_clients_get_the_first_warnings_and_one_line_for_the_rest() {
-        let (revival, mut seen) = ([pb::Revival { text: "back".to_owned(), ..pb::Revival::default() }], 0);
-        let warnings: Vec<String> = (0..100).flat_map(|_| repeated_warnings(&revival, &mut seen)).collect();
-        assert_eq!(warnings.len(), REPEATED_MAX + 1);
-        assert_eq!(warnings[REPEATED_MAX - 1], "back");
-        assert!(warnings[REPEATED_MAX].contains("lists more"), "{warnings:?}");
     }
 }

@@ -4,7 +4,6 @@
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use rookery_engine::domain::labels::Labels;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -26,12 +25,7 @@ pub(super) async fn run(backend: Backend, author: Author, mut requests: ApplyReq
         let first = requests.try_next().await?;
         let missing = || Status::invalid_argument("options: must come first");
         let options = first.and_then(|first| first.options).ok_or_else(missing)?;
-        backend.catalog.until_fleet_format().await.map_err(|format| {
-            let text =
-                "fleet files need format 2, which is enabled automatically once all nodes are upgraded";
-            Status::failed_precondition(format!("the cluster still writes format {format}: {text}"))
-        })?;
-        check_kept_labels(&backend, &options.keep_labels).await?;
+        check_kept_labels(&options.keep_labels)?;
         let requests = if options.no_revive && !options.dry_run && !options.passed_dry_run {
             let buffered = buffer(requests).await?;
             reject_revivals(&backend, &author, &options, replay(buffered.clone()), &answers).await?;
@@ -48,13 +42,10 @@ pub(super) async fn run(backend: Backend, author: Author, mut requests: ApplyReq
 }
 
 /// Fails before the first object, because registries and brokers would otherwise be applied.
-async fn check_kept_labels(backend: &Backend, keys: &[String]) -> Result<(), ApiError> {
-    if keys.is_empty() {
-        return Ok(());
-    }
+fn check_kept_labels(keys: &[String]) -> Result<(), ApiError> {
     Labels::parse(keys.iter().map(|key| (key, "")))
         .map_err(|error| FieldViolation::new("keep_labels", error))?;
-    Ok(backend.catalog.until_supported(Feature::KEPT_LABELS).await?)
+    Ok(())
 }
 
 /// Reads all requests. They are kept in encoded form, which is several times smaller.

@@ -43,17 +43,16 @@ impl DeviceCursor {
 
     /// `None` if the fields are not those of a token of this order.
     pub fn parse(fields: &[&str], order: DeviceOrder) -> Option<Self> {
-        let (DevicePosition { name, id }, rest) = match *fields {
-            [token] if order.by == Order::Unspecified => (DevicePosition::decode(token).ok()?, &[][..]),
-            [kind, name, id, ref rest @ ..] if kind == token_kind(order) => {
-                (DevicePosition { name: name.into(), id: id.into() }, rest)
-            }
-            _ => return None,
-        };
-        let (mut last, mut totals) =
-            (SortValues { name, id, ..SortValues::default() }, SearchTotals::default());
+        let [kind, name, id, ref rest @ ..] = *fields else { return None };
+        if kind != token_kind(order) {
+            return None;
+        }
+        let (mut last, mut totals) = (
+            SortValues { name: name.into(), id: id.into(), ..SortValues::default() },
+            SearchTotals::default(),
+        );
         match (order.by, rest) {
-            (Order::Unspecified | Order::Natural, []) => {}
+            (Order::Natural, []) => {}
             (Order::Unspecified, &[total, errors, failed_device]) => {
                 let total = if total.is_empty() { None } else { Some(total.parse().ok()?) };
                 totals =
@@ -84,7 +83,7 @@ fn token_kind(order: DeviceOrder) -> String {
 mod tests {
     use super::super::order::abbreviated;
     use super::*;
-    use crate::api::page_token::PageStart;
+    use crate::api::page_token::decode_token;
 
     #[test]
     fn the_longest_tokens_fit_into_a_request_and_belong_to_one_order() {
@@ -98,9 +97,9 @@ mod tests {
         for by in [Order::Unspecified, Order::Natural, Order::Registry, Order::Presence] {
             let order = DeviceOrder { by, is_descending: false };
             let token = cursor.encode(order);
-            let decode = |order| PageStart::decode(&token, |fields| DeviceCursor::parse(fields, order));
+            let decode = |order| decode_token(&token, |fields| DeviceCursor::parse(fields, order));
             assert!(token.len() <= 200, "{token}");
-            assert_eq!(decode(order).unwrap().cursor().unwrap().encode(order), token);
+            assert_eq!(decode(order).unwrap().unwrap().encode(order), token);
             assert!(decode(DeviceOrder { by, is_descending: true }).is_err());
         }
     }

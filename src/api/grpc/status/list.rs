@@ -17,7 +17,7 @@ use super::order::DeviceOrder;
 use super::scan::Scan;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::page_token::PageStart;
+use crate::api::page_token::decode_token;
 use crate::api::validate::FieldViolation;
 
 /// Maximum number of devices per page.
@@ -32,8 +32,6 @@ pub struct DeviceListing {
     pub catalog: Catalog,
     /// Whether the node is not serving, in which case presence is unknown.
     pub is_stale: bool,
-    /// Whether every node can read a [`DeviceCursor`].
-    pub has_keyed_tokens: bool,
 }
 
 /// How a page is found. The first strategy that fits the request is the cheapest.
@@ -69,18 +67,20 @@ impl DeviceListing {
         let order = DeviceOrder::of(request);
         let token = if order.by == Order::Latest { "" } else { &request.page_token };
         let start =
-            PageStart::decode(token, |fields| DeviceCursor::parse(fields, order)).map_err(ApiError::from)?;
-        let remaining = DeviceSearch { after: start.cursor().map(DeviceCursor::position), ..search.clone() };
+            decode_token(token, |fields| DeviceCursor::parse(fields, order)).map_err(ApiError::from)?;
+        let start = start.as_ref();
+        let remaining = DeviceSearch { after: start.map(DeviceCursor::position), ..search.clone() };
         let scan_directory = |directory: Arc<DeviceDirectory>| {
             let all = DeviceSearch { size: usize::MAX - 1, ..search.clone() };
-            self.scan_all(directory.search(&all, &self.catalog).devices, &start, search.size)
+            self.scan_all(directory.search(&all, &self.catalog).devices, start, search.size)
         };
-        match self.strategy(&start) {
+        match self.strategy(start) {
             Strategy::NamedDevices => {
-                self.scan_all(search.among(&request.ids, &self.catalog), &start, search.size)
+                self.scan_all(search.among(&request.ids, &self.catalog), start, search.size)
             }
-            Strategy::OnePage => self
-                .scan_one_page(&remaining, &start.cursor().map(|it| it.totals.clone()).unwrap_or_default()),
+            Strategy::OnePage => {
+                self.scan_one_page(&remaining, &start.map(|it| it.totals.clone()).unwrap_or_default())
+            }
             Strategy::DirectoryPage => Ok(self.response(&directory().search(&remaining, &self.catalog))),
             Strategy::RecentlyOffline => match self.catalog.recently_offline(&search) {
                 Some(found) => Ok(self.response(&found)),
@@ -90,13 +90,13 @@ impl DeviceListing {
         }
     }
 
-    fn strategy(&self, start: &PageStart<DeviceCursor>) -> Strategy {
+    fn strategy(&self, start: Option<&DeviceCursor>) -> Strategy {
         let (request, order) = (&self.request, DeviceOrder::of(&self.request).by);
-        let follows_index = order == Order::Unspecified && request.count_by.is_empty() && start.offset() == 0;
-        let has_total = start.cursor().is_some_and(|it| it.totals.total.is_some());
+        let follows_index = order == Order::Unspecified && request.count_by.is_empty();
+        let has_total = start.is_some_and(|it| it.totals.total.is_some());
         if !request.ids.is_empty() {
             Strategy::NamedDevices
-        } else if follows_index && (has_total || request.skip_total && self.has_keyed_tokens) {
+        } else if follows_index && (has_total || request.skip_total) {
             Strategy::OnePage
         } else if follows_index && !self.has_expressions() {
             Strategy::DirectoryPage
@@ -147,7 +147,7 @@ impl DeviceListing {
     fn scan_all(
         &self,
         candidates: Vec<Arc<Device>>,
-        start: &PageStart<DeviceCursor>,
+        start: Option<&DeviceCursor>,
         size: usize,
     ) -> Result<pb::ListDeviceSummariesResponse, Status> {
         let (order, mut scan) = (DeviceOrder::of(&self.request), self.scan()?);
@@ -156,13 +156,14 @@ impl DeviceListing {
         if !self.request.count_by.is_empty() {
             return Ok(pb::ListDeviceSummariesResponse { total, ..scan.into_response() });
         }
-        let (after, count) = (start.cursor().map(|it| &it.last), start.offset().saturating_add(size + 1));
-        let mut sorted = order.first(&self.catalog, &found, after, count).into_iter().skip(start.offset());
+        let (after, count) = (start.map(|it| &it.last), size + 1);
+        let mut sorted = order.first(&self.catalog, &found, after, count).into_iter();
         let page: Vec<_> = sorted.by_ref().take(size).collect();
-        let next = sorted.next().and(page.last()).filter(|_| order.by != Order::Latest).map(|last| {
-            let keyed = || self.token_after(last, totals(Some(total), &scan));
-            start.next_offset_token(size).filter(|_| !self.has_keyed_tokens).unwrap_or_else(keyed)
-        });
+        let next = sorted
+            .next()
+            .and(page.last())
+            .filter(|_| order.by != Order::Latest)
+            .map(|last| self.token_after(last, totals(Some(total), &scan)));
         Ok(pb::ListDeviceSummariesResponse {
             devices: self.summaries(page),
             next_page_token: next.unwrap_or_default(),
@@ -178,9 +179,7 @@ impl DeviceListing {
 
     fn response(&self, found: &FoundDevices) -> pb::ListDeviceSummariesResponse {
         let totals = SearchTotals { total: Some(found.total as u64), ..SearchTotals::default() };
-        let next = found.next.as_ref().zip(found.devices.last()).map(|(position, last)| {
-            if self.has_keyed_tokens { self.token_after(last, totals) } else { position.encode() }
-        });
+        let next = found.next.as_ref().and(found.devices.last()).map(|last| self.token_after(last, totals));
         pb::ListDeviceSummariesResponse {
             devices: self.summaries(&found.devices),
             next_page_token: next.unwrap_or_default(),

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 use rookery_engine::domain::session::SessionId;
-use rookery_engine::store::Feature;
 use rookery_engine::verify::certificate;
 
 use rookery_proto::rookery::fleet::v1::{self as pb, status_service_server::StatusService};
@@ -66,9 +65,8 @@ impl StatusService for StatusApi {
         let (call, request) = accept(request)?;
         let (catalog, is_stale) =
             (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
-        let has_keyed_tokens = self.backend.catalog.supports(Feature::KEYED_PAGE_TOKENS);
         let (listing, known) = (
-            DeviceListing { request, reader: call.caller.token, catalog, is_stale, has_keyed_tokens },
+            DeviceListing { request, reader: call.caller.token, catalog, is_stale },
             Arc::clone(&self.directory),
         );
         let runtime = tokio::runtime::Handle::current();

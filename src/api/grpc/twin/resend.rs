@@ -15,7 +15,7 @@ use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::twin::topic;
-use rookery_engine::store::{CatalogHandle, Feature};
+use rookery_engine::store::CatalogHandle;
 use rookery_proto::rookery::devices::v1 as pb;
 use rookery_proto::rookery::fleet::v1::ListDeviceSummariesRequest;
 use rookery_thresholds::Threshold;
@@ -24,7 +24,7 @@ use tonic::Status;
 
 use crate::api::error::ApiError;
 use crate::api::grpc::status::scan::{Scan, on_own_thread};
-use crate::api::page_token::{PageStart, keyed_token};
+use crate::api::page_token::{decode_token, keyed_token};
 use crate::api::validate::subtopic;
 
 /// The limits of one command, which the catalog applies under its lock.
@@ -87,7 +87,6 @@ fn checked_parts(given: Vec<String>) -> Result<Vec<String>, ApiError> {
 /// A view with every acknowledged config. A config that is missing in the view is not sent.
 async fn current_view(catalog: &CatalogHandle) -> Result<Catalog, ApiError> {
     catalog.catch_up(None).await?;
-    catalog.until_supported(Feature::RESENT_CONFIGS).await?;
     Ok(catalog.view())
 }
 
@@ -120,15 +119,10 @@ fn select_page(
 
 /// The creation time and ID of the last device of the previous page.
 fn page_start(token: &str) -> Result<Option<(Timestamp, String)>, PageError> {
-    let start = PageStart::decode(token, |fields| match fields {
+    decode_token(token, |fields| match fields {
         [TOKEN_KIND, at, id] => Some((Timestamp::from_nanoseconds(at.parse().ok()?), (*id).to_owned())),
         _ => None,
-    });
-    match start? {
-        PageStart::After(position) => Ok(Some(position)),
-        PageStart::Offset(0) => Ok(None),
-        PageStart::Offset(_) => Err(PageError::BadToken),
-    }
+    })
 }
 
 /// Paces a search by the partitions. If they do not catch up, it may still fill half of the spool.

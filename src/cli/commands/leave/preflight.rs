@@ -1,6 +1,6 @@
 //! Checks that the cluster can do without a node, before `node leave` disconnects any client.
 //!
-//! The check uses the cluster status, which every release reports. The leader still decides on the removal itself.
+//! The check uses the cluster status. The leader still decides on the removal itself.
 
 use std::time::Instant;
 
@@ -13,9 +13,6 @@ use crate::commands::CommandContext;
 use crate::commands::node_target::{EndpointNode, is_working_voter};
 use crate::error::CliError;
 use crate::output::note;
-
-/// The first release that removes a member by its ID.
-const RELEASE_WITH_NODE_IDS: [u64; 2] = [0, 9];
 
 impl CommandContext {
     /// Repeats the check until the command's timeout, and returns the node's state before any change.
@@ -48,7 +45,6 @@ impl CommandContext {
             return Ok(details);
         }
         let nodes = self.typed_cluster_status().await?.nodes;
-        check_name(node, &nodes)?;
         match quorum_obstacle(node, &nodes) {
             Some(message) => Err(CliError::Refused {
                 code: Code::FailedPrecondition,
@@ -58,24 +54,6 @@ impl CommandContext {
             }),
             None => Ok(details),
         }
-    }
-}
-
-/// An older release removes the first member with the given name, so that member must be the leaving node.
-fn check_name(node: &EndpointNode, nodes: &[pb::NodeStatus]) -> Result<(), CliError> {
-    let knows_ids = |it: &pb::NodeStatus| {
-        it.id == node.id
-            && it.version.split('.').map_while(|part| part.parse::<u64>().ok()).ge(RELEASE_WITH_NODE_IDS)
-    };
-    match nodes.iter().find(|it| it.name == node.name) {
-        Some(first) if first.id != node.id && !nodes.iter().any(knows_ids) => {
-            Err(CliError::NotDone(format!(
-                "the members with IDs {} and {} are both named {node}, and this node's release would remove the wrong \
-             one; set a unique node.name and restart this node first",
-                first.id, node.id
-            )))
-        }
-        _ => Ok(()),
     }
 }
 
@@ -149,19 +127,5 @@ mod tests {
         nodes[2].problems.push(pb::NodeProblem { kind: "evicted".to_owned(), ..Default::default() });
         assert!(quorum_obstacle(&node, &nodes).is_some());
         assert!(quorum_obstacle(&node, &voters(&["fenced", "unreachable", "unreachable"])).is_some());
-    }
-
-    /// Regression: `node leave` removed another member with the same name.
-    #[test]
-    fn an_older_release_is_never_asked_to_remove_a_namesake() {
-        for (version, id, is_allowed) in
-            [("0.8.0", 1, true), ("0.8.0", 2, false), ("0.9.0", 2, true), ("0.10.1", 2, true)]
-        {
-            let mut nodes = voters(&["leader", "follower"]);
-            for node in &mut nodes {
-                (node.name, node.version) = ("n1".to_owned(), version.to_owned());
-            }
-            assert_eq!(check_name(&EndpointNode { id, name: "n1".to_owned() }, &nodes).is_ok(), is_allowed);
-        }
     }
 }

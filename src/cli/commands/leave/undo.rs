@@ -27,12 +27,8 @@ impl CommandContext {
         node: &EndpointNode,
         is_draining: bool,
     ) -> Result<LeaveChanges, CliError> {
-        let evacuates = match self.partitions().await {
-            Ok(list) => !list.partitions.is_empty() && !is_evacuated(&list, node.id, &node.name),
-            // Releases without queues lack this method.
-            Err(CliError::Refused { code: Code::Unimplemented, .. }) => false,
-            Err(error) => return Err(error),
-        };
+        let list = self.partitions().await?;
+        let evacuates = !list.partitions.is_empty() && !is_evacuated(&list, node.id, &node.name);
         note(&format!("if this command is interrupted, {node} stays drained and evacuated: {NEXT_STEPS}"));
         Ok(LeaveChanges { drains: !is_draining, evacuates })
     }

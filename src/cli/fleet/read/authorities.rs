@@ -10,12 +10,11 @@ use rookery_engine::input::{file, pem};
 use rookery_engine::verify::authority::{NoAuthority, digests};
 use rookery_engine::verify::certificate::parse_pem;
 use rookery_proto::rookery::fleet::v1 as pb;
-use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
 use zeroize::Zeroizing;
 
+use super::FleetFile;
 use super::credentials::one_of;
 use super::sessions::value;
-use super::{FleetFile, Object};
 use crate::arguments::authority::ADMIT;
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::{Content, Fields, Node};
@@ -32,21 +31,6 @@ const AUTHORITY_KEYS: [&str; 9] = [
     "strict",
 ];
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
-
-impl Object {
-    /// Whether a CA has `renew_registered`, which a server before 0.7.0 would silently ignore.
-    pub fn renews_registered(&self) -> bool {
-        let Some(Message::Registry(registry)) = self.message.other() else { return false };
-        let mut authorities = registry.authorities.iter().flat_map(|list| &list.authorities);
-        authorities.any(|it| it.renew_registered == Some(true))
-    }
-
-    /// Whether a CA is strict, which a server before 0.10.0 would silently ignore.
-    pub fn has_strict_authority(&self) -> bool {
-        let Some(Message::Registry(registry)) = self.message.other() else { return false };
-        registry.authorities.iter().flat_map(|list| &list.authorities).any(|it| it.strict == Some(true))
-    }
-}
 
 impl FleetFile {
     /// Parses a registry's CAs. `None` if the key is absent or has errors, because a partial list would delete CAs.

@@ -2,7 +2,6 @@
 
 use std::path::Path as FilePath;
 
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
 
 use super::keys::KeyReader;
@@ -10,22 +9,6 @@ use super::{FleetFile, Object};
 use crate::resource_keys;
 use crate::tree::location::Path;
 use crate::tree::node::Fields;
-
-impl Object {
-    /// A setting of an issuer or authenticator that an older server would silently ignore; the newest if there are
-    /// several.
-    pub fn identity_feature(&self) -> Option<Feature> {
-        match self.message.other()? {
-            Message::Issuer(it) if it.mqtt.iter().any(|it| it.topics_from.is_some()) => {
-                Some(Feature::TOPIC_LISTS)
-            }
-            Message::Authenticator(it) if it.topics_from.is_some() => Some(Feature::TOPIC_LISTS),
-            Message::Issuer(it) if it.shared_secret.is_some() => Some(Feature::SHARED_SECRETS),
-            Message::Authenticator(it) if it.status_only => Some(Feature::STATUS_ONLY_AUTHENTICATORS),
-            _ => None,
-        }
-    }
-}
 
 impl FleetFile {
     /// Reads the top-level keys `issuers` and `authenticators`.

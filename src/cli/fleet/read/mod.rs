@@ -28,19 +28,16 @@ use std::path::Path as FilePath;
 
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::alias;
-use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{self, DeviceId};
 use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
 use rookery_engine::input::document::TextEncoding;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
 pub use self::packed::PackedMessage;
 use crate::period;
-use crate::registry_settings::RegistrySettings;
 use crate::source::ImportSource;
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
@@ -145,42 +142,6 @@ impl Object {
     pub fn unlisted(location: Location, title: String, message: Message) -> Self {
         let message = PackedMessage::new(message);
         Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
-    }
-
-    /// Whether the object uses features that an older server would silently ignore.
-    pub fn needs_newer_server(&self) -> bool {
-        match self.message.unpack() {
-            Message::Registry(registry) => {
-                registry.mailbox_s.is_some_and(|seconds| seconds > 0)
-                    || registry.authorities.as_ref().is_some_and(|list| !list.authorities.is_empty())
-            }
-            Message::Device(device) => device.disabled == Some(true),
-            _ => false,
-        }
-    }
-
-    /// Whether the object has rules for client certificates that a server before 0.4.0 would silently ignore.
-    pub fn has_certificate_rules(&self) -> bool {
-        let Some(Message::Registry(registry)) = self.message.other() else { return false };
-        let mut authorities = registry.authorities.iter().flat_map(|list| &list.authorities);
-        registry.reject_expired_certificates()
-            || authorities.any(|it| !it.name_from.is_empty() || !it.name_pattern.is_empty())
-    }
-
-    /// The newest feature that a registry's settings need. An older server would silently ignore the setting.
-    pub fn settings_feature(&self) -> Option<Feature> {
-        let Some(Message::Registry(registry)) = self.message.other() else { return None };
-        RegistrySettings::from(registry).newest_feature()
-    }
-
-    /// Whether the object is or admits a user or service. A server before 0.7.0 would silently make that a device.
-    pub fn has_applications(&self) -> bool {
-        let is_application = |name: &str| name.parse().is_ok_and(DeviceType::is_application);
-        match self.message.unpack() {
-            Message::Device(device) => is_application(&device.r#type),
-            Message::Authenticator(authenticator) => is_application(&authenticator.r#as),
-            _ => false,
-        }
     }
 
     /// The position of a field, or of the object.

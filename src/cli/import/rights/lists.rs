@@ -57,7 +57,7 @@ impl ImportedPattern {
     }
 
     /// Whether the pattern has exceptions or depends on the client ID.
-    pub fn needs_format_7(&self) -> bool {
+    pub fn is_conditional(&self) -> bool {
         !self.exceptions.is_empty() || self.pattern.contains(CLIENT_ID_PLACEHOLDER)
     }
 }

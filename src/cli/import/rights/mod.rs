@@ -73,7 +73,7 @@ pub fn grant(registry: &mut ImportedRegistry, rights: Vec<SourceRights>, report:
     if !check(&rules).is_empty() {
         // Exceptions need rules of their own. A registry that fits without them must still be imported.
         for (position, own) in patterns.iter_mut().enumerate() {
-            let dropped = own.extract_if(.., ImportedPattern::needs_format_7);
+            let dropped = own.extract_if(.., ImportedPattern::is_conditional);
             dropped.for_each(|pattern| losses.add(position, pattern, NO_ROOM));
         }
         rules = build_rules(&mut registry.devices, &patterns, &registry.source.name);

@@ -1,7 +1,6 @@
 //! Closes a connection exactly once, whatever the cause, and even if its actor panics.
 
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use crate::actors::session::event_log;
 use crate::actors::session::lease::{DisconnectDetails, SessionLease};
 use crate::actors::shard::buffer::{BufferPool, OutputBuffer, UnsentData};
 use crate::actors::shard::link::Link;
-use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
 use crate::domain::catalog::{Catalog, WillStage};
@@ -55,13 +53,7 @@ impl ConnectionActor {
         let mut after_will = None;
         match std::mem::replace(&mut self.phase, Phase::Closed) {
             Phase::Closed => return,
-            Phase::Live(mut session) => {
-                // Even if publishing the last will panics, the session must be removed from the catalog and the shard.
-                let will = AssertUnwindSafe(|| self.fire_will(&mut session, &mut shard, reason));
-                let sent = catch_unwind(will).unwrap_or_else(|_panic| {
-                    shard.handle().counters.connection_panics.add(1);
-                    None
-                });
+            Phase::Live(session) => {
                 self.environment.event_log.disconnected(&session.identity, reason);
                 if let Some(limit) = reason.limit() {
                     self.environment.event_log.limit_reached(session.session_lease.id, limit);
@@ -73,7 +65,7 @@ impl ConnectionActor {
                     reason: Some(reason.end().0),
                 };
                 let earlier = || shard.await_earlier_messages(self.slot, &self.environment.forwarding);
-                match sent.or(publishes_will.then(earlier).flatten()) {
+                match publishes_will.then(earlier).flatten() {
                     Some(sent) => {
                         after_will = Some((sent, self.leave_later(&session.session_lease, details)))
                     }
@@ -152,24 +144,6 @@ impl ConnectionActor {
             return Box::new(|| {});
         }
         Box::new(self.environment.session_leases.leave_later(session_lease, details))
-    }
-
-    /// Publishes a last will that the connection holds instead of the catalog (before data format 3).
-    fn fire_will(
-        &self,
-        session: &mut LiveSession,
-        shard: &mut ShardState,
-        reason: &CloseReason,
-    ) -> Option<SentWill> {
-        let will = session.will.take()?;
-        if matches!(reason, CloseReason::NodeGone | CloseReason::Fenced)
-            || reason.fires_will() && !shard.check_lease()
-        {
-            shard.handle().counters.wills_lost.add(1);
-        } else if reason.fires_will() && !session.is_superseded() {
-            return session.publish_will(&self.environment, shard, self.slot, &will);
-        }
-        None
     }
 }
 

@@ -57,7 +57,6 @@ use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::ConnectError;
 use crate::observe::traces;
-use crate::store::Feature;
 use crate::store::isolation;
 
 /// The state of a CONNECT that is being processed.
@@ -72,8 +71,6 @@ pub struct Connecting {
     /// The queue that a new persistent session gets.
     queue: QueueId,
     pub(super) will: Option<Will>,
-    /// Whether the last will and the request for a persistent session go to the Raft log. Requires data format 3.
-    is_all_logged: bool,
     is_bridge: bool,
     /// The size of the CONNECT packet.
     bytes: usize,
@@ -111,8 +108,6 @@ impl Granted {
 
 /// The next stage of a CONNECT, run as soon as the node serves.
 enum ConnectStage {
-    /// Check that the cluster's data format supports MQTT 5 subscription options.
-    Format(LoginAttempt),
     /// Authenticate the client.
     Verify(LoginAttempt),
     /// Request a session.
@@ -202,7 +197,6 @@ impl ConnectionActor {
             session_expiry_s: asked_expiry_s(packet),
             queue: QueueId(0),
             will: packet.will.as_ref().map(will_of),
-            is_all_logged: false,
             is_bridge: announces_bridge(frame),
             bytes: frame.len,
             identity: None,
@@ -222,27 +216,7 @@ impl ConnectionActor {
             anonymous: self.anonymous_eligibility(),
             peer: self.peer,
         };
-        let has_options = packet.version.has_properties() || announces_bridge(frame);
-        let stage = if has_options { ConnectStage::Format(attempt) } else { ConnectStage::Verify(attempt) };
-        self.proceed(shard, stage, context)
-    }
-
-    /// Waits briefly until the data format supports subscription options. Only a serving node knows the current format.
-    fn await_format(&mut self, attempt: LoginAttempt, context: &mut Context<Self>) -> Flow {
-        let catalog = self.environment.catalog.clone();
-        let until = async move { catalog.until_supported(Feature::MQTT_5).await }.into_actor(self);
-        context.spawn(until.map(move |written, actor, context| {
-            let shard = shard::current();
-            let flow = match written {
-                Ok(()) => actor.proceed(&mut shard.borrow_mut(), ConnectStage::Verify(attempt), context),
-                Err(error) => {
-                    let reason = Reason::UnsupportedProtocolVersion;
-                    actor.refuse(&mut shard.borrow_mut(), reason, Some(&error.to_string()))
-                }
-            };
-            actor.finish_stage(flow, context);
-        }));
-        Flow::Pause
+        self.proceed(shard, ConnectStage::Verify(attempt), context)
     }
 
     /// Goes to the next stage, now or when the node serves.
@@ -255,12 +229,7 @@ impl ConnectionActor {
             }
         };
         match stage {
-            ConnectStage::Format(attempt) if !self.environment.catalog.supports(Feature::MQTT_5) => {
-                self.await_format(attempt, context)
-            }
-            ConnectStage::Format(attempt) | ConnectStage::Verify(attempt) => {
-                self.verify(shard, attempt, context)
-            }
+            ConnectStage::Verify(attempt) => self.verify(shard, attempt, context),
             ConnectStage::Open(identity) => {
                 let session_lease = SessionLease::new(self.slot.session(node), epoch);
                 self.open(shard, identity, session_lease, context)
@@ -350,14 +319,12 @@ impl ConnectionActor {
         let space = environment.spaces.space(&identity.principal.space());
         let space_actor = environment.space_actors.get_or_start(space, &environment.space_services);
         self.link.epoch.set(session_lease.epoch);
-        connecting.is_all_logged = environment.catalog.supports(Feature::PERSISTENT_SESSIONS);
         let request = connecting.request(environment);
         if request.is_some() {
             // QoS 0 messages for a resumed session can arrive before the CONNACK is written, so hold them back.
             shard.hold(self.slot.into());
         }
-        let will =
-            connecting.will.as_ref().filter(|will| connecting.is_all_logged && !is_bridge_state(&will.topic));
+        let will = connecting.will.as_ref().filter(|will| !is_bridge_state(&will.topic));
         let attach = Attach {
             session_lease: Arc::clone(&session_lease),
             client_id: connecting.client_id.clone(),
@@ -442,11 +409,7 @@ impl ConnectionActor {
         flusher::drain_inbox(shard);
         self.environment.event_log.connected(&identity, self.peer, &granted.client_id);
         if connecting.session_expiry_s > 0 && granted.persistent.is_none() && self.token.is_none() {
-            self.environment.event_log.session_not_kept(
-                &identity.principal,
-                self.peer.ip(),
-                connecting.is_all_logged,
-            );
+            self.environment.event_log.session_not_kept(&identity.principal, self.peer.ip());
         }
         if let Some(will) = connecting.will.as_ref().filter(|will| !is_bridge_state(&will.topic)) {
             self.check_will(&identity, &granted.client_id, &will.topic);
@@ -470,11 +433,9 @@ impl ConnectionActor {
             self.begin_feed(shard, attachment, &session_lease, connecting.queue);
         }
         shard.release(self.slot.into());
-        let Connecting { session_expiry_s, will, is_all_logged, is_bridge, span, .. } = *connecting;
+        let Connecting { session_expiry_s, is_bridge, span, .. } = *connecting;
         traces::connected(&span, ConnectReturnCode::Accepted as u8);
-        let will = will.filter(|_| !is_all_logged);
-        let mut session =
-            LiveSession::new(identity, session_lease, granted.client_id, space, space_actor, will);
+        let mut session = LiveSession::new(identity, session_lease, granted.client_id, space, space_actor);
         session.persistent = granted.persistent;
         session.wants_persistence = session_expiry_s > 0;
         session.is_bridge = is_bridge;
@@ -503,7 +464,6 @@ impl ConnectionActor {
             packet_bytes_max: u32::try_from(announced_packet_bytes(&self.environment.settings)).ok(),
             assigned_client_id: assigned.as_deref(),
             topic_alias_maximum: TOPIC_ALIAS_MAX,
-            shared_subscriptions: connecting.is_all_logged,
             ..ConnackProperties::default()
         };
         let version = self.link.version.get();
@@ -570,7 +530,7 @@ impl Connecting {
     /// The request to resume or create a persistent session, if the client may do either.
     fn request(&mut self, environment: &Environment) -> Option<SessionRequest> {
         let (clean_start, expiry_s) = (self.clean_start, self.session_expiry_s);
-        (self.is_all_logged && (!clean_start || expiry_s > 0)).then(|| {
+        (!clean_start || expiry_s > 0).then(|| {
             self.queue = QueueId(rand::random());
             let partitions = environment.settings.partitions;
             let stopped_partitions = isolation::stopped_partitions(&environment.catalog, &environment.queues);

@@ -22,7 +22,6 @@ use crate::domain::device_command::{MailboxUse, PAYLOAD_BYTES_MAX};
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
-use crate::store::Feature;
 
 impl LiveSession {
     /// Stores a publish as a command, or records it as a reply. `None` if the caller must publish the message normally.
@@ -51,7 +50,7 @@ impl LiveSession {
             Ok(command) if command.attempts > 0 || command.is_done() => command.awaits_reply(),
             _ => !is_reported,
         });
-        if !is_news || !environment.catalog.supports(Feature::DEVICE_COMMANDS) {
+        if !is_news {
             return None;
         }
         self.has_reported_reply = true;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
-use super::refuse::{is_bridge_state, version};
+use super::refuse::version;
 use super::session::LiveSession;
-use crate::actors::address::slot::{OutboxSlot, PendingSlot};
+use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
 use crate::actors::message::route::Route;
@@ -20,7 +20,6 @@ use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
-use crate::actors::shard::sent_wills::SentWill;
 use crate::actors::shard::waiters::ConnectionWork;
 use crate::actors::shard::{Control, ShardState, flusher};
 use crate::actors::space_actor::activity::Activity;
@@ -29,16 +28,13 @@ use crate::actors::store_pacing::{StoreRequest, StoreReservation};
 use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_WORK_BYTES};
 use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
-use crate::domain::session::Will;
 use crate::mqtt::frame::FrameLimits;
 use crate::mqtt::packet::burst::{Burst, BurstPattern};
 use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
-use crate::store::Urgency;
 
 /// Reading pauses when a connection has this many bytes waiting for the Raft log: a quarter of the proposal queue.
 const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -369,8 +365,7 @@ impl LiveSession {
             }
         };
         let Some(packet_identifier) = packet.packet_identifier else {
-            let done = move |_tickets| arrived();
-            dispatcher.store_or_deliver(&self.space, publisher, &route.topic, message, done);
+            dispatcher.store_or_deliver(&self.space, publisher, &route.topic, message, arrived);
             return Flow::Continue;
         };
         let Some(pending) = shard.next_pending(slot) else { return Flow::Continue };
@@ -382,59 +377,6 @@ impl LiveSession {
             arrived();
         });
         Flow::Continue
-    }
-
-    /// Publishes the last will, with the same topic resolution and permissions as any publish. A forbidden will is
-    /// dropped (U-M9). The session stays in the catalog until the returned will has reached its receivers.
-    pub(super) fn publish_will(
-        &mut self,
-        environment: &Environment,
-        shard: &mut ShardState,
-        slot: OutboxSlot,
-        will: &Will,
-    ) -> Option<SentWill> {
-        let Ok(route) = self.route(environment, shard, &will.topic, will.qos) else {
-            if !is_bridge_state(&will.topic) {
-                shard.handle().counters.wills_refused.add(1);
-                environment.event_log.will_refused(&self.identity.principal, &will.topic);
-            }
-            return None;
-        };
-        let pending = shard.next_pending(slot)?;
-        let missing = if route.is_stored(will.retain) {
-            self.store_will(environment, &route, will, pending);
-            1
-        } else {
-            let properties = Properties::from_checked(&will.properties);
-            let message = OutgoingMessage::new(&will.payload, properties, will.qos);
-            fan_out::deliver(shard, route.direct(will.qos), &message, Some(pending))
-        };
-        shard.handle().counters.wills_published.add(1);
-        Some(SentWill { pending, missing, holds_entries: true })
-    }
-
-    fn store_will(&self, environment: &Environment, route: &Route, will: &Will, pending: PendingSlot) {
-        let message = OwnedMessage {
-            payload: Bytes::copy_from_slice(&will.payload),
-            properties: Bytes::copy_from_slice(&will.properties),
-            qos: will.qos,
-            origin: None,
-            tag: None,
-            urgency: Urgency::Immediate,
-        };
-        let handle = Arc::clone(&environment.shards[usize::from(self.session_lease.id.shard)]);
-        let forwarding = Arc::clone(&environment.forwarding);
-        environment.dispatcher.store_or_deliver(
-            &self.space,
-            &self.identity.principal,
-            &route.topic,
-            message,
-            move |tickets| {
-                forwarding.when_acknowledged(tickets, move || {
-                    handle.control(Control::Stored { pending, result: Ok(()) })
-                });
-            },
-        );
     }
 }
 

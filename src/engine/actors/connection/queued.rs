@@ -39,7 +39,7 @@ use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
 use crate::store::queues::PartitionLoad;
-use crate::store::{Feature, Urgency, isolation};
+use crate::store::{Urgency, isolation};
 
 /// The maximum number of queued messages sent before yielding to the thread's other connections.
 const SENT_AT_ONCE_MAX: Threshold = Threshold::new(256, 2);
@@ -73,11 +73,11 @@ impl ConnectionActor {
         let Environment { catalog, queues, .. } = &*self.environment;
         let Some(address) = QueueAddress::of(attachment.session) else { return };
         let is_resumed = address.queue != new_queue;
-        let is_lazy = (is_resumed || session_lease.is_wake()) && catalog.supports(Feature::LAZY_ATTACHMENT);
+        let is_lazy = is_resumed || session_lease.is_wake();
         let urgency = if is_lazy { session_lease.urgency() } else { Urgency::Immediate };
         shard.feeds().begin(self.slot.into(), address, attachment.attached, is_lazy, urgency);
         let is_stopped = || isolation::stopped_partitions(catalog, queues) >> address.partition & 1 == 1;
-        if !is_resumed || !catalog.supports(Feature::BACKLOG_PROBES) || is_stopped() {
+        if !is_resumed || is_stopped() {
             return;
         }
         let consumed_through = |catalog: &Catalog| {

@@ -16,7 +16,6 @@ use crate::actors::session::authenticator::ClientIdentity;
 use crate::actors::session::lease::SessionLease;
 use crate::actors::shard::ShardState;
 use crate::actors::space::Space;
-use crate::actors::space::namesakes::is_shared;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
 use crate::actors::store_pacing::PacedPublisher;
@@ -24,7 +23,7 @@ use crate::domain::device_type::DeviceType;
 use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
 use crate::domain::rate::Rate;
-use crate::domain::session::{ClientName, SessionId, Will};
+use crate::domain::session::{ClientName, SessionId};
 use crate::domain::stamp::Stamp;
 use crate::store::now_ns;
 
@@ -47,9 +46,6 @@ pub struct LiveSession {
     pub space: Arc<Space>,
     pub space_actor: Addr<SpaceActor>,
     pub persistent: Option<PersistentAttachment>,
-    /// The last will, if the data format is too old for the catalog to hold it. Published if the session ends without
-    /// DISCONNECT.
-    pub will: Option<Will>,
     /// Whether the client wanted its session to be kept after the connection.
     pub wants_persistence: bool,
     /// The expiry that the client has asked for in its DISCONNECT, in seconds.
@@ -88,7 +84,6 @@ impl LiveSession {
         client_id: SmolStr,
         space: Arc<Space>,
         space_actor: Addr<SpaceActor>,
-        will: Option<Will>,
     ) -> Self {
         let reporter = identity.device().map(|device| Reporter::new(device.clone(), space_actor.clone()));
         Self {
@@ -97,7 +92,6 @@ impl LiveSession {
             session_lease,
             space,
             space_actor,
-            will,
             persistent: None,
             wants_persistence: false,
             disconnect_expiry_s: None,
@@ -116,13 +110,6 @@ impl LiveSession {
             rate_reported_in_minute: None,
             reporter,
         }
-    }
-
-    /// Whether a newer session was opened with the same username and client ID. Never true for a device, whose older
-    /// session is taken over instead.
-    pub(super) fn is_superseded(&self) -> bool {
-        is_shared(&self.identity.principal, &self.client.client_id)
-            && !self.space.namesakes.is_newest(&self.client.client_id, self.session_lease.id)
     }
 
     /// The value of `{client_id}` in topic rules.

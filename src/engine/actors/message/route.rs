@@ -342,15 +342,6 @@ impl Route {
             + queued_bytes
     }
 
-    /// Sends no authors to other nodes, some of which may run an older release.
-    #[cold]
-    pub(crate) fn omit_authors(&mut self) {
-        self.remotes.iter_mut().for_each(|remote| remote.needs_author = false);
-        if let Some(queued) = &mut self.queued {
-            queued.direct.omit_authors();
-        }
-    }
-
     /// The space of the topic.
     #[inline]
     pub fn space(&self) -> &SpaceId {

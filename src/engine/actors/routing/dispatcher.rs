@@ -217,28 +217,27 @@ impl Dispatcher {
     }
 
     /// As [`Self::store`], for a message that needs no acknowledgement. If storing fails, the current subscribers still
-    /// get the message, so that traffic continues on a full disk. `done` then gets the tickets of the forwarded copies.
+    /// get the message, so that traffic continues on a full disk. Calls `done` in either case.
     pub fn store_or_deliver(
         self: &Arc<Self>,
         space: &Arc<Space>,
         publisher: &Principal,
         topic: &CanonicalTopic,
         message: OwnedMessage,
-        done: impl FnOnce(Vec<Ticket>) + Send + 'static,
+        done: impl FnOnce() + Send + 'static,
     ) {
         let (context, kept) = ((Arc::clone(self), Arc::clone(space), topic.clone()), message.clone());
         self.store(space, publisher, topic, message, move |result| {
-            let Err(error) = result else { return done(Vec::new()) };
+            let Err(error) = result else { return done() };
             let (this, space, topic) = context;
-            let mut tickets = Vec::new();
             // If the entry may have been applied, delivering again risks a duplicate, which only QoS 1 allows.
             if !error.may_have_applied() || kept.qos == QoS::AtLeastOnce {
-                tickets = this.deliver(&this.route(&space, &topic), &kept.outgoing(topic.is_custom()));
+                this.deliver(&this.route(&space, &topic), &kept.outgoing(topic.is_custom()));
             }
             let folder = this.catalog.read(|catalog| catalog.folder_of_space(&space.id).cloned());
             *space.last_unstored.lock() =
                 Some(UnstoredMessage { topic: topic.shared(), error, at: clock::now(), folder });
-            done(tickets);
+            done();
         });
     }
 

@@ -34,7 +34,6 @@ use crate::mqtt::characters::is_sendable;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
 use crate::store::CatalogHandle;
-use crate::store::Feature;
 
 /// A route with more subscribers of one name is computed from a view of the catalog, so that log entries need not wait.
 const LOCKED_SUBSCRIBERS_MAX: Threshold = Threshold::new(512, 2);
@@ -120,7 +119,6 @@ fn compute_with(
     topic: &str,
     listed: ListedQueues,
 ) -> Result<Route, PublishRefusal> {
-    let sends_authors = catalog.supports(Feature::MESSAGE_AUTHORS);
     let (begun, retains, mailbox) = catalog.read(|catalog| {
         let canonical = resolve::publish(principal, topic, &catalog.with_client(labels, client_id))?;
         let retains = canonical.is_custom() && catalog.keeps_retained(&space.id);
@@ -130,9 +128,6 @@ fn compute_with(
     let mut route = finish(space, topic, begun);
     route.is_logged |= mailbox.is_some();
     (route.retains, route.mailbox) = (retains, mailbox);
-    if !sends_authors {
-        route.omit_authors();
-    }
     Ok(route)
 }
 

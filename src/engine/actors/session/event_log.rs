@@ -317,15 +317,9 @@ impl EventLog {
 
     /// Logs that a client requested a persistent session but got a clean one. Most libraries do not warn about this,
     /// and repeat the request on each connection.
-    pub fn session_not_kept(&self, principal: &Principal, address: IpAddr, is_writable: bool) {
-        let remedy = match is_writable {
-            true => {
-                "session_expiry of its registry or broker is 0; set it to keep sessions and their messages"
-            }
-            false => {
-                "the cluster does not write format 3 yet; upgrade all its nodes, then set session_expiry"
-            }
-        };
+    pub fn session_not_kept(&self, principal: &Principal, address: IpAddr) {
+        let remedy =
+            "session_expiry of its registry or broker is 0; set it to keep sessions and their messages";
         let cause =
             Cause { problem: "the client asks for a persistent session and gets none", remedy, code: "" };
         let (now, entity) = (clock::monotonic(), principal.id());

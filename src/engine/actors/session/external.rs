@@ -24,7 +24,6 @@ use crate::domain::principal::Principal;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
 use crate::observe::audit_log::AuditLog;
-use crate::store::Feature;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::jwt::{InvalidJwt, SignedJwt, looks_like_jwt};
 use crate::verify::pool::Requester;
@@ -230,9 +229,7 @@ impl ExternalLogins {
         let (principal, is_adopted) = match &identity.target {
             ExternalTarget::Backend(principal) => (principal.clone(), false),
             ExternalTarget::Device(registry, device) => {
-                if self.catalog.supports(Feature::SESSION_CLAIMS) {
-                    credential.labels = LabelSource::of_claims(device.labels.clone());
-                }
+                credential.labels = LabelSource::of_claims(device.labels.clone());
                 let applicant = ExternalApplicant {
                     credential: credential.clone(),
                     device: device.clone(),

@@ -18,7 +18,6 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::revocation::SerialNumber;
 use crate::input::pem;
 use crate::observe::audit_log::{AuditLog, AuditRecord};
-use crate::store::Feature;
 use crate::store::{CatalogHandle, StoreError, fresh_id};
 use crate::verify::authority::{CertificateFacts, check_signature};
 use crate::verify::certificate;
@@ -143,14 +142,7 @@ impl Provisioner {
     /// # Errors
     /// [`ProvisioningRefusal`].
     pub async fn provision(&self, der: &Arc<[u8]>, peer: IpAddr) -> Result<(), ProvisioningRefusal> {
-        let (registry, mut applicant) = self.applicant(der).await?;
-        if !self.catalog.supports(Feature::MACHINE_IDENTIFIERS) {
-            // An older node would ignore the identifiers when it applies the command.
-            applicant.identifiers = FieldValues::default();
-        }
-        applicant.prefers_serial_numbers = self.catalog.supports(Feature::SERIAL_NUMBER_RENEWAL);
-        applicant.same_key_as.take_if(|_| !self.catalog.supports(Feature::SAME_KEY_RENEWAL));
-        applicant.serial_number.take_if(|_| !self.catalog.supports(Feature::REVOCATION_LISTS));
+        let (registry, applicant) = self.applicant(der).await?;
         let refused = |rejection: &Rejection| {
             let named = |it: &Catalog| Some(it.device_by_name(&registry, &applicant.name)?.id.clone());
             ProvisioningRefusal {
@@ -266,7 +258,7 @@ fn checked(
         not_before_s: facts.not_before_s,
         name,
         identifiers,
-        prefers_serial_numbers: false,
+        prefers_serial_numbers: true,
         same_key_as: current.filter(|it| it.has_key_of(facts)).map(|it| it.digest),
         registered,
         serial_number: Some(SerialNumber::new(&facts.serial_number)),
@@ -362,5 +354,33 @@ impl CurrentCertificate {
             true => own.differ_in_serial_number(identifiers) == Some(true),
             false => own.conflict_with(identifiers),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, KeyPair};
+
+    use super::*;
+
+    /// The certificate of a machine named `TX-100`, with a new key.
+    fn machine(serial_number: &str) -> CertificateFacts {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, "TX-100");
+        parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 5]), serial_number);
+        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        CertificateFacts::of_pem(&certificate.pem()).unwrap()
+    }
+
+    /// The catalog has no identifiers of a machine that was provisioned before format 4.
+    #[test]
+    fn a_machine_without_recorded_identifiers_is_recognized_by_its_certificate() {
+        let current =
+            CurrentCertificate { digest: [1; 32], facts: machine("1"), has_recorded_identifiers: false };
+        let is_other_machine = |facts: CertificateFacts| {
+            let identifiers = NamingRule::default().machine_identifiers(&facts.fields, "TX-100");
+            current.contradicts_unrecorded("TX-100", &facts, &identifiers)
+        };
+        assert_eq!([machine("1"), machine("2")].map(is_other_machine), [false, true]);
     }
 }

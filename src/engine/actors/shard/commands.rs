@@ -20,7 +20,6 @@ use crate::domain::device_command::{Handover, MailboxCommand};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
-use crate::store::Feature;
 
 fn target_of(handover: &Handover) -> LocalSlot {
     OutboxSlot::from(handover.carrier.connection).into()
@@ -104,17 +103,9 @@ impl ShardState {
         self.pending_command(handover).is_some_and(|command| command.successor().is_none())
     }
 
-    /// Reports a PUBACK with an error code, if it answers a command. Before format 4 the command counts as delivered.
+    /// Reports a PUBACK with an error code, if it answers a command.
     #[cold]
     pub fn reject_command(&mut self, target: LocalSlot, packet_identifier: u16, reason: Reason) {
-        if !self
-            .groups
-            .context
-            .as_ref()
-            .is_some_and(|context| context.catalog.supports(Feature::REJECTED_COMMANDS))
-        {
-            return;
-        }
         let Some(state) = self.get(target).and_then(|outbox| outbox.acknowledgements.as_mut()) else {
             return;
         };

@@ -74,9 +74,6 @@ impl ShardState {
         reason: CloseReason,
         guard: &Arc<EffectGuard>,
     ) {
-        if self.get(target).is_none() {
-            return self.hold_for_will(target, Arc::clone(guard));
-        }
         let is_concerned = |link: &Link| link.epoch.get() == epoch;
         if let Some(link) = self.close_for(target, is_concerned, reason, guard) {
             link.is_ended.set(true);
@@ -95,7 +92,6 @@ impl ShardState {
     /// After a snapshot is installed, closes the established connections that are not in `kept`. A connection whose
     /// session is still being opened learns the outcome from the response to its request.
     pub(super) fn keep_sessions(&mut self, kept: &BTreeMap<OutboxSlot, u64>, guard: &Arc<EffectGuard>) {
-        self.hold_for_wills(guard);
         for target in self.targets() {
             let slot = OutboxSlot { shard: self.number, index: target.index, generation: target.generation };
             let epoch = kept.get(&slot).copied();

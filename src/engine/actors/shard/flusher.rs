@@ -263,7 +263,6 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.trace_not_stored(pending.target, &text);
             shard.refuse(pending, reason, &text);
         }
-        Control::AwaitWill(target, guard) => shard.hold_for_will(target, guard.into()),
         Control::CountWill(fate) => shard.count_will(&fate),
         Control::CloseAll(reason) => {
             for target in shard.targets() {

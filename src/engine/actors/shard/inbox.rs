@@ -229,9 +229,6 @@ pub enum Control {
     },
     /// The message that the connection published is not stored. The connection closes after its other PUBACKs.
     RefusedAndClosed(PendingSlot, CloseReason),
-    /// A Raft entry has opened a newer session with this connection's username and client ID. If the connection has
-    /// just closed, the entry is not in effect until the last will is delivered.
-    AwaitWill(LocalSlot, EffectGuard),
     /// Count the outcome of a last will in this node's metrics.
     CountWill(Box<WillFate>),
     /// A partition has applied a batch. Lists the PUBACKs, last wills and QoS 2 exchanges that waited for it.

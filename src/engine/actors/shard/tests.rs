@@ -31,7 +31,7 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
-use crate::store::{EffectGuard, Effects, Lease, Urgency};
+use crate::store::{Effects, Lease, Urgency};
 
 pub(super) const LIMITS: OutboxLimits = OutboxLimits {
     plain_bytes_max: 1000,
@@ -354,13 +354,9 @@ fn keep_alive_restarts_when_reading_resumes() {
     }
 }
 
-/// Closes the connection in `slot` with its last will in flight to `nodes`. Returns a flag that is set when the session
-/// closes, and the guard of an entry that has ended the session.
-fn end_with_will(
-    shard: &mut ShardState,
-    slot: OutboxSlot,
-    nodes: &[u64],
-) -> (Rc<Cell<bool>>, Arc<EffectGuard>) {
+/// Closes the connection in `slot` with a message in flight to `nodes`. Returns a flag that is set when the session
+/// closes, which publishes its last will.
+fn end_with_will(shard: &mut ShardState, slot: OutboxSlot, nodes: &[u64]) -> Rc<Cell<bool>> {
     let nodes: Vec<_> = nodes.iter().map(|node_id| (*node_id, QoS::AtMostOnce)).collect();
     let route = Route::to_nodes(SpaceId::Broker(BrokerId::new("b1")), "a", &nodes);
     let pending = shard.next_pending(slot).expect("it is there");
@@ -368,14 +364,8 @@ fn end_with_will(
     let missing = fan_out::deliver(shard, &route, &message, Some(pending));
     let has_left = Rc::new(Cell::new(false));
     let leaving = Rc::clone(&has_left);
-    shard.remove_after_will(
-        slot,
-        SentWill { pending, missing, holds_entries: true },
-        Box::new(move || leaving.set(true)),
-    );
-    let guard = Arc::new(Effects::new().hold(3));
-    shard.hold_for_will(slot.into(), Arc::clone(&guard));
-    (has_left, guard)
+    shard.remove_after_will(slot, SentWill { pending, missing }, Box::new(move || leaving.set(true)));
+    has_left
 }
 
 #[test]
@@ -384,29 +374,27 @@ fn a_session_leaves_the_log_when_every_node_has_its_will() {
     // The acknowledgement of an earlier publish on the same connection must not count for the last will.
     publish(&mut shard, slot, 1, &[2]);
     shard.ship();
-    let (has_left, guard) = end_with_will(&mut shard, slot, &[2, 3]);
+    let has_left = end_with_will(&mut shard, slot, &[2, 3]);
     taken_by(&mut shard, &[taken(2, 1)]);
     taken_by(&mut shard, &[taken(2, 2)]);
-    assert_eq!((has_left.get(), Arc::strong_count(&guard)), (false, 2));
+    assert!(!has_left.get());
     taken_by(&mut shard, &[taken(3, 1)]);
-    assert_eq!((has_left.get(), Arc::strong_count(&guard)), (true, 1));
-    shard.hold_for_will(slot.into(), Arc::clone(&guard));
-    assert_eq!(Arc::strong_count(&guard), 1, "an entry that comes later holds nobody up");
+    assert!(has_left.get());
 }
 
 #[test]
 fn the_wait_for_an_unacknowledged_will_times_out() {
     let (mut shard, _link, slot, _links) = shard_with_links();
-    let (has_left, guard) = end_with_will(&mut shard, slot, &[2]);
+    let has_left = end_with_will(&mut shard, slot, &[2]);
     taken_by(&mut shard, &[]);
     for _ in 0..9 {
         tick(&mut shard, 1);
         shard.time_out_wills();
     }
-    assert_eq!((has_left.get(), Arc::strong_count(&guard)), (false, 2));
+    assert!(!has_left.get());
     tick(&mut shard, 1);
     shard.time_out_wills();
-    assert_eq!((has_left.get(), Arc::strong_count(&guard)), (true, 1));
+    assert!(has_left.get());
     taken_by(&mut shard, &[taken(2, 1)]);
 }
 
@@ -414,7 +402,7 @@ fn the_wait_for_an_unacknowledged_will_times_out() {
 fn a_will_for_a_shard_that_is_behind_is_waited_for_until_it_is_handed_over() {
     let (mut shard, _link, slot, _links) = shard_with_links();
     shard.congested = true;
-    let (has_left, _guard) = end_with_will(&mut shard, slot, &[]);
+    let has_left = end_with_will(&mut shard, slot, &[]);
     taken_by(&mut shard, &[]);
     assert!(!has_left.get());
     shard.congested = false;

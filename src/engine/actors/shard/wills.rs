@@ -2,11 +2,6 @@
 //!
 //! The catalog publishes a last will when the disconnect is committed. The proposal waits here until the connection's
 //! earlier messages are delivered, so that the will follows them.
-//!
-//! Before data format 3, the connection publishes its last will itself. The shard then waits, as for a PUBACK, until
-//! every node with a subscriber has acknowledged the will, or the Raft log has stored it if its topic is permanent.
-//! Only then does the session close, and do the entries that ended it take effect. So a client that reconnects to any
-//! node gets its CONNACK after the will, and no subscriber receives the will after the client's new messages.
 
 use std::sync::Arc;
 
@@ -16,11 +11,9 @@ use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Forwarding;
 use crate::domain::catalog::WillFate;
-use crate::store::EffectGuard;
 
-/// The longest wait for a last will, in ticks (5 s). Entries that are not in effect stall the whole cluster, which
-/// evicts a node after twice this time without progress. A failed destination node is evicted sooner, and a slow one
-/// gets the will late.
+/// The longest wait for the messages before a last will, in ticks (5 s). A failed destination node is evicted sooner,
+/// and a slow one may get them after the will.
 const WAIT_TICKS_MAX: u32 = 10;
 
 impl ShardState {
@@ -42,7 +35,7 @@ impl ShardState {
                 handle.control(Control::Stored { pending, result: Ok(()) })
             });
         }
-        Some(SentWill { pending, missing, holds_entries: false })
+        Some(SentWill { pending, missing })
     }
 
     pub(super) fn count_will(&self, fate: &WillFate) {
@@ -60,34 +53,14 @@ impl ShardState {
     /// As [`Self::remove`], for a connection with a last will. Calls `leave` once the wait for `sent` is over.
     pub fn remove_after_will(&mut self, slot: OutboxSlot, sent: SentWill, leave: Box<dyn FnOnce()>) {
         let target = LocalSlot::from(slot);
-        let ended_by = self
-            .get(target)
-            .filter(|_| sent.holds_entries)
-            .map(|outbox| std::mem::take(&mut outbox.ended_by))
-            .unwrap_or_default();
         self.remove(slot);
-        let waiting = WaitingWill { sent, since_tick: self.wheel.now(), ended_by, leave };
+        let waiting = WaitingWill { sent, since_tick: self.wheel.now(), leave };
         self.wills.waiting.insert(target, waiting);
         if sent.missing == 0 {
             self.wills.taken.push(target);
         }
         // The end of the turn checks which wills are acknowledged.
         self.wake_flusher();
-    }
-
-    /// Keeps a Raft entry from taking effect until the last will of a closed connection is delivered.
-    pub(super) fn hold_for_will(&mut self, target: LocalSlot, guard: Arc<EffectGuard>) {
-        if let Some(waiting) = self.wills.waiting.get_mut(&target).filter(|it| it.sent.holds_entries) {
-            waiting.ended_by.push(guard);
-        }
-    }
-
-    /// As [`Self::hold_for_will`] for all wills in flight, because a snapshot may cover entries that end their
-    /// sessions.
-    pub(super) fn hold_for_wills(&mut self, guard: &Arc<EffectGuard>) {
-        for waiting in self.wills.waiting.values_mut().filter(|it| it.sent.holds_entries) {
-            waiting.ended_by.push(Arc::clone(guard));
-        }
     }
 
     /// Records that one more destination has confirmed a last will.
@@ -129,9 +102,8 @@ impl ShardState {
     }
 
     fn finish_will(&mut self, target: LocalSlot) {
-        if let Some(WaitingWill { ended_by, leave, .. }) = self.wills.waiting.remove(&target) {
+        if let Some(WaitingWill { leave, .. }) = self.wills.waiting.remove(&target) {
             leave();
-            drop(ended_by);
         }
     }
 }

@@ -3,14 +3,12 @@
 //!
 //! - [`table`] holds the spaces in use, and [`traffic`] counts the load of each.
 //! - [`reindex`] updates the index after topic rules change.
-//! - [`namesakes`] tracks registry or broker sessions that share a client ID.
 //! - [`shared_subscriptions`] has the members of shared subscriptions.
 //! - [`presence`] collects the monitoring messages that are due for applications.
 //! - [`seen`] deduplicates QoS 2 messages for clean sessions.
 //! - [`connection_share`] divides the node's connection limit between spaces.
 
 pub mod connection_share;
-pub mod namesakes;
 pub mod presence;
 pub mod reindex;
 pub mod seen;
@@ -33,7 +31,7 @@ use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::Traffic;
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, TopicClass};
-use crate::domain::catalog::{Catalog, Gate, SessionRow};
+use crate::domain::catalog::{Catalog, SessionRow};
 use crate::domain::id::FolderId;
 use crate::domain::index::{Matches, SubscriptionIndex};
 use crate::domain::interest::Interest;
@@ -92,8 +90,6 @@ pub struct Space {
     /// The allowance for the records of outputs that publish into this space. It ignores the backlogs of such outputs,
     /// which can shrink only by publishing.
     pub draining_allowance: QueueAllowance,
-    /// Decides which of the registry's or broker's own sessions may publish their last will.
-    pub namesakes: namesakes::Namesakes,
     /// The monitoring messages that are due for this node's applications.
     pub presence: presence::PresenceUpdates,
     /// The last message that was not stored, and whose publisher could not be told.
@@ -117,11 +113,9 @@ pub struct Space {
     snapshots: Mutex<HashMap<SessionId, SnapshotOfChange>>,
 }
 
-/// Whether a subscriber gets monitoring messages from its own node. During an upgrade, a shared subscription may have
-/// members on older nodes, which wait for the device's node to assign messages to them.
+/// Whether a subscriber gets monitoring messages from its own node.
 fn reads_presence(id: SessionId, catalog: &Catalog) -> bool {
     catalog.session_row(id).is_some_and(|it| it.owner().1.is_application())
-        && (!id.is_shared_subscription() || catalog.has(Gate::DEVICE_PRESENCE))
 }
 
 impl Space {
@@ -133,7 +127,6 @@ impl Space {
             traffic: Arc::default(),
             queue_allowance: Arc::default(),
             draining_allowance: QueueAllowance::default(),
-            namesakes: namesakes::Namesakes::default(),
             presence: presence::PresenceUpdates::default(),
             last_unstored: Mutex::default(),
             own_node,

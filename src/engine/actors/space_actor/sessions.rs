@@ -26,7 +26,6 @@ use crate::domain::fairness::SharedResource;
 use crate::domain::queue::QueueAddress;
 use crate::domain::session::{ClientName, DisplacementCandidate};
 use crate::mqtt::reason::Reason;
-use crate::store::Feature;
 use crate::store::StoreError;
 use crate::store::queues::Queues;
 
@@ -60,9 +59,7 @@ impl SpaceActor {
     /// The persistent sessions that could be evicted to make room for this client. Empty unless a quota is reached.
     fn displacement_candidates(&self, attach: &Attach) -> Vec<DisplacementCandidate> {
         let principal = &attach.identity.principal;
-        if attach.request.is_none_or(|it| it.expiry_s == 0)
-            || !self.services.catalog.supports(Feature::SESSION_DISPLACEMENT)
-        {
+        if attach.request.is_none_or(|it| it.expiry_s == 0) {
             return Vec::new();
         }
         self.services.catalog.read(|catalog| {
@@ -128,7 +125,7 @@ impl SpaceActor {
             version,
             request,
             will,
-            notes_use: self.services.catalog.supports(Feature::USAGE_TIMES),
+            notes_use: true,
         };
         let space = Arc::clone(&self.space);
         self.services.session_leases.open(&session_lease, command, move |result| {

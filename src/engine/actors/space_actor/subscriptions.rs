@@ -43,7 +43,6 @@ use crate::domain::session::Session;
 use crate::domain::subscription::split_shared;
 use crate::mqtt::packet::subscribe::{RetainHandling, SubackCode};
 use crate::mqtt::qos::QoS;
-use crate::store::Feature;
 use crate::store::{ChangedSubscriptions, StoreError};
 
 /// Filters up to this total size are resolved under the catalog's lock, which is cheaper than taking a snapshot. Larger
@@ -66,13 +65,12 @@ impl Message for SubscriptionsApplied {
     type Result = ();
 }
 
-/// Resolves a filter and checks its permissions. `has_groups` says whether the data format supports shared
-/// subscriptions.
+/// Resolves a filter and checks its permissions.
 fn interest_of(
     session: &Session,
     filter: &str,
     catalog: &Catalog,
-    (topics, has_groups): (TopicOptions, bool),
+    topics: TopicOptions,
 ) -> Result<Interest, SubscriptionFault> {
     // The members of a shared subscription have different client IDs.
     let client_id =
@@ -80,7 +78,6 @@ fn interest_of(
     let filter = match split_shared(filter) {
         None if filter.starts_with("$share/") => return Err(SubscriptionFault::Malformed),
         None => filter,
-        Some(_) if !has_groups => return Err(SubscriptionFault::SharedUnsupported),
         // A live view must not take messages away from the members of a shared subscription.
         Some(_) if matches!(session.credential, CredentialReference::Token(_)) => {
             return Err(SubscriptionFault::NotAllowed);
@@ -164,12 +161,11 @@ impl SpaceActor {
     /// Resolves each filter, and logs the filters that can never match.
     fn interests(&self, session: &Session, request: &Subscribe) -> Vec<Result<Interest, SubscriptionFault>> {
         let (services, principal) = (&self.services, &session.principal);
-        let options = (services.settings.topics, services.catalog.supports(Feature::PERSISTENT_SESSIONS));
         let filters = || request.requests.iter().map(|asked| asked.filter.as_str());
         let mut unmatchable = Vec::new();
         let mut resolve_all = |catalog: &Catalog| {
             let resolve_one = |filter| {
-                let interest = interest_of(session, filter, catalog, options)?;
+                let interest = interest_of(session, filter, catalog, services.settings.topics)?;
                 let names = catalog.with_client(session.credential.labels(), session.client_id_value());
                 if catalog.cannot_match(principal, &names, &interest) {
                     unmatchable.push(filter);

@@ -75,9 +75,6 @@ impl Gate {
     /// A device that has succeeded in a rollout can still report a failure.
     /// Before: success was final.
     pub const LATE_FAILURES: Self = Self::since(6);
-    /// A rollout records that a device's command was replaced.
-    /// Before: the device failed with an error.
-    pub const REPLACED_STATUS: Self = Self::since(6);
 }
 
 /// Format 7, release 0.7.0.
@@ -101,15 +98,6 @@ impl Gate {
     /// At the quota of rollout records, bulk changes give up their records first.
     /// Before: bulk changes were treated like other rollouts.
     pub const EXPENDABLE_RECORDS: Self = Self::since(7);
-    /// A rollout records a device that has taken a newer change.
-    /// Before: the device was left out without a record.
-    pub const OVERRIDDEN_DEVICES: Self = Self::since(7);
-    /// The leader sets how long a watched device must stay connected, from the connections that it judges.
-    /// Before: the catalog used the device's oldest connection.
-    pub const LEADER_BASELINES: Self = Self::since(7);
-    /// Every rollout selector sees a device's type.
-    /// Before: `device["type"]` was a missing key.
-    pub const DEVICE_TYPE_IN_SELECTORS: Self = Self::since(7);
 }
 
 /// Format 8, release 0.8.0.

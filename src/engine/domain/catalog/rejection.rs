@@ -159,9 +159,6 @@ pub enum Rejection {
     /// A finished rollout cannot be paused, resumed or canceled.
     #[error("rollout {name:?} has already finished: its state is {state}")]
     RolloutFinished { name: SmolStr, state: &'static str },
-    /// Before format 7, the mailboxes would send a paused bulk command all the same.
-    #[error("bulk command {name:?} cannot be paused until all nodes are upgraded: cancel it instead")]
-    BulkCommandNotPausable { name: SmolStr },
     /// A rollout that paused for failures resumes only if the caller accepts them.
     #[error(
         "rollout {name:?} has exceeded failures_max ({failed} failed): to continue, resume with --accept-failures"

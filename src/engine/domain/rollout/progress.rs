@@ -218,12 +218,11 @@ impl Rollout {
             && self.is_bulk_command()
     }
 
-    /// Whether the leader's pass must record more devices of a bulk change. With `Gate::DEFERRED_COMMANDS`, the pass of
-    /// a command continues during a pause, so that `where` is not evaluated hours later.
-    pub fn needs_pass(&self, defers_commands: bool) -> bool {
-        let is_held = defers_commands && self.state.is_paused() && self.holds_commands();
-        (self.is_applying() || defers_commands && self.bulk.has_deferred)
-            && (self.state == RolloutState::Running || is_held)
+    /// Whether the leader's pass must record more devices of a bulk change. The pass of a command continues during a
+    /// pause, so that `where` is not evaluated hours later.
+    pub fn needs_pass(&self) -> bool {
+        let is_held = self.state.is_paused() && self.holds_commands();
+        (self.is_applying() || self.bulk.has_deferred) && (self.state == RolloutState::Running || is_held)
     }
 
     /// The devices that a bulk command has deferred with a record.

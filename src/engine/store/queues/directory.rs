@@ -43,7 +43,7 @@ pub trait QueueDirectory: Send + 'static {
         None
     }
 
-    /// A unique term for the messages of outputs; `None` while the cluster's format cannot start one.
+    /// A unique term for the messages of outputs; `None` keeps a simulated partition in format 3.
     fn new_output_term(&self) -> Option<u64> {
         None
     }

@@ -21,8 +21,8 @@ use super::quotas::{
 };
 use super::resource::{
     digest, key_from_wire, key_to_wire, limits_from_wire, limits_to_wire, monitoring_from_wire,
-    monitoring_to_wire, own, publisher_from_wire, publisher_to_wire, qos_from_wire, qos_to_wire,
-    space_from_wire, space_to_wire, time, token_from_wire, token_to_wire,
+    monitoring_to_wire, own, publisher_from_wire, publisher_to_wire, qos_from_wire, space_from_wire,
+    space_to_wire, time, token_from_wire, token_to_wire,
 };
 use super::revocations::{revocation_change_from_wire, revocation_change_to_wire};
 use super::rollouts::{rollout_change_from_wire, rollout_change_to_wire};
@@ -39,7 +39,6 @@ use crate::domain::catalog::{
 use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::SessionId;
-use crate::store::Feature;
 use pb::clean_certificates::text::Place;
 use pb::command::Body;
 
@@ -52,7 +51,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
             condition: condition_to_wire(new.condition).into(),
         }),
         Command::RevokeToken { id } => Body::RevokeToken(pb::RevokeToken { id: id.to_string() }),
-        Command::SetPermanent(message) => Body::SetPermanent(permanent_to_wire(message, format)),
+        Command::SetPermanent(message) => Body::SetPermanent(permanent_to_wire(message)),
         Command::LastSeen(batch) => {
             Body::LastSeen(pb::LastSeenBatch { entries: batch.iter().map(last_seen_to_wire).collect() })
         }
@@ -60,11 +59,9 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::SetLimits(limits) => Body::SetLimits(limits_to_wire(limits)),
         Command::ChangeLimits(limits, keys) => Body::ChangeLimits(limit_changes_to_wire(limits, keys)),
         Command::ChangeQuotas(folder, changes) => Body::ChangeQuotas(quotas_to_wire(folder, changes)),
-        Command::OpenSession(open) => Body::OpenSession(open_to_wire(open, format)),
-        Command::CloseSession(close) => Body::CloseSession(close_to_wire(close, format)),
-        Command::ChangeSubscriptions(change) => {
-            Body::ChangeSubscriptions(subscriptions_to_wire(change, format))
-        }
+        Command::OpenSession(open) => Body::OpenSession(open_to_wire(open)),
+        Command::CloseSession(close) => Body::CloseSession(close_to_wire(close)),
+        Command::ChangeSubscriptions(change) => Body::ChangeSubscriptions(subscriptions_to_wire(change)),
         Command::CleanCertificates(clean) => Body::CleanCertificates(clean_to_wire(clean)),
         Command::Put(put) => Body::Put(put_to_wire(put)),
         Command::Part(part) => Body::Part(part_to_wire(part)),
@@ -78,7 +75,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         }
         Command::ChangeRevocations(change) => Body::ChangeRevocations(revocation_change_to_wire(change)),
         Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
-            message: Some(permanent_to_wire(message, format)),
+            message: Some(permanent_to_wire(message)),
             version: *version,
         }),
         Command::ResendConfigs(resend) => Body::ResendConfigs(pb::ResendConfigs {
@@ -218,7 +215,7 @@ fn condition_from_wire(new: &pb::CreateToken) -> Result<TokenCondition, WireErro
     }
 }
 
-fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
+fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
     let (origin_node, origin_number) = message.origin.map_or((0, 0), |session| {
         let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
         (pair(session.node, session.generation), pair(session.shard.into(), session.index))
@@ -227,12 +224,12 @@ fn permanent_to_wire(message: &SetPermanent, format: u32) -> pb::SetPermanent {
         space: Some(space_to_wire(&message.space)),
         topic: message.topic.to_string(),
         payload: message.payload.clone(),
-        qos: qos_to_wire(message.qos, format),
+        qos: message.qos.bits().into(),
         at: message.at.nanoseconds,
         origin_node,
         origin_number,
         publisher: publisher_to_wire(message.publisher.as_ref()),
-        properties: if Feature::MQTT_5.is_in(format) { message.properties.clone() } else { Bytes::new() },
+        properties: message.properties.clone(),
         tag: message.tag.map(tag_to_wire),
     }
 }

@@ -28,7 +28,6 @@ use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::{ApiToken, FolderGrant, Person, Role, SsoOrigin, TokenProof};
 use crate::mqtt::qos::QoS;
-use crate::store::Feature;
 
 pub(super) fn time(nanoseconds: u64) -> Timestamp {
     Timestamp::from_nanoseconds(nanoseconds)
@@ -399,12 +398,6 @@ pub(super) fn qos_from_wire(qos: u32) -> Result<QoS, WireError> {
         2 => Ok(QoS::ExactlyOnce),
         _ => Err(WireError::UnknownValue { field: "qos", value: qos.into() }),
     }
-}
-
-/// Caps the QoS at 1 in format 1. Releases with that format cannot decode QoS 2, and would stop at every start.
-pub(super) fn qos_to_wire(qos: QoS, format: u32) -> u32 {
-    let known = if Feature::MQTT_5.is_in(format) { qos } else { qos.min(QoS::AtLeastOnce) };
-    known.bits().into()
 }
 
 pub(super) fn message_to_wire(message: &StoredMessage) -> pb::StoredMessage {

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 
 use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::persistent::{request_from_wire, request_to_wire, will_from_wire, will_to_wire};
-use super::resource::{digest, qos_from_wire, qos_to_wire, space_from_wire, space_to_wire, time};
+use super::resource::{digest, qos_from_wire, space_from_wire, space_to_wire, time};
 use super::{WireError, external, required};
 use crate::domain::catalog::{ChangeSubscriptions, CloseSession, OpenSession};
 use crate::domain::connection_event::End;
@@ -18,7 +18,6 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::{Session, SessionId};
 use crate::domain::subscription::{SubscriptionOptions, Subscriptions};
 use crate::mqtt::version::Version;
-use crate::store::Feature;
 use pb::session::Credential;
 
 pub(super) fn id_to_wire(id: SessionId) -> pb::SessionId {
@@ -32,10 +31,10 @@ pub(super) fn id_from_wire(id: Option<pb::SessionId>) -> Result<SessionId, WireE
     Ok(SessionId { node, shard, index, generation })
 }
 
-fn subscription_to_wire(filter: &str, options: SubscriptionOptions, format: u32) -> pb::Subscription {
+fn subscription_to_wire(filter: &str, options: SubscriptionOptions) -> pb::Subscription {
     pb::Subscription {
         filter: filter.to_owned(),
-        qos: qos_to_wire(options.qos, format),
+        qos: options.qos.bits().into(),
         flags: options.flags().into(),
         identifier: options.identifier.unwrap_or(0),
     }
@@ -118,7 +117,7 @@ pub(super) fn address_from_wire(bytes: &[u8]) -> Result<Option<IpAddr>, WireErro
     address.map(Some).map_err(|_| WireError::Malformed { field: "peer" })
 }
 
-pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
+pub(super) fn open_to_wire(open: &OpenSession) -> pb::OpenSession {
     let session = pb::Session {
         // The catalog looks the type up when it opens the session.
         device_type: 0,
@@ -131,7 +130,7 @@ pub(super) fn open_to_wire(open: &OpenSession, format: u32) -> pb::OpenSession {
         peer: open.peer.map(address_to_wire).unwrap_or_default(),
         opened_at: open.at.nanoseconds,
         subscriptions: Vec::new(),
-        protocol_level: if Feature::MQTT_5.is_in(format) { version_to_wire(open.version) } else { 0 },
+        protocol_level: version_to_wire(open.version),
     };
     let (request, will) = (open.request.map(request_to_wire), open.will.as_ref().map(will_to_wire));
     pb::OpenSession { session: Some(session), request, will, notes_use: open.notes_use }
@@ -160,9 +159,9 @@ pub(super) fn open_from_wire(open: pb::OpenSession) -> Result<OpenSession, WireE
     })
 }
 
-pub(super) fn close_to_wire(close: &CloseSession, format: u32) -> pb::CloseSession {
+pub(super) fn close_to_wire(close: &CloseSession) -> pb::CloseSession {
     let CloseSession { id, epoch, at, publishes_will, expiry_s, reason } = *close;
-    let reason = reason.filter(|_| Feature::CLOSE_REASONS.is_in(format)).map_or("", End::code).to_owned();
+    let reason = reason.map_or("", End::code).to_owned();
     pb::CloseSession { id: Some(id_to_wire(id)), epoch, at: at.nanoseconds, publishes_will, expiry_s, reason }
 }
 
@@ -178,12 +177,12 @@ pub(super) fn close_from_wire(close: pb::CloseSession) -> Result<CloseSession, W
     })
 }
 
-pub(super) fn subscriptions_to_wire(change: &ChangeSubscriptions, format: u32) -> pb::ChangeSubscriptions {
+pub(super) fn subscriptions_to_wire(change: &ChangeSubscriptions) -> pb::ChangeSubscriptions {
     let added = change.added.iter();
     pb::ChangeSubscriptions {
         id: Some(id_to_wire(change.id)),
         epoch: change.epoch,
-        added: added.map(|(filter, options)| subscription_to_wire(filter, *options, format)).collect(),
+        added: added.map(|(filter, options)| subscription_to_wire(filter, *options)).collect(),
         wants_stored: change.wants_stored.clone(),
         removed: change.removed.iter().map(SmolStr::to_string).collect(),
         subscriptions_max: change.subscriptions_max,
@@ -218,7 +217,7 @@ pub(super) fn session_to_wire(session: &Session) -> pb::Session {
         subscriptions: session
             .subscriptions
             .iter()
-            .map(|(filter, options)| subscription_to_wire(filter, options, Feature::MQTT_5.format))
+            .map(|(filter, options)| subscription_to_wire(filter, options))
             .collect(),
         protocol_level: version_to_wire(session.version),
         device_type: device_type_to_wire(session.device_type),

@@ -53,7 +53,7 @@ use crate::domain::catalog::{Catalog, ImportError, Record, RegistryRules};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::rights::Rules;
 use crate::domain::stamp::Stamp;
-use crate::store::Feature;
+use crate::store::features::FORMAT_3;
 use pb::snapshot_item::Item;
 
 /// The size limit of an item. The largest item is a stored message with a 4 MiB payload.
@@ -109,8 +109,7 @@ pub enum SnapshotError {
 pub fn write_snapshot(catalog: &Catalog, format: u32, sink: &mut dyn Write) -> std::io::Result<()> {
     let mut sink = std::io::BufWriter::with_capacity(64 * 1024, sink);
     let mut buffer = Vec::new();
-    let stamp =
-        if Feature::SNAPSHOT_STAMPS.is_in(format) { catalog.stamp() } else { catalog.applied_index().into() };
+    let stamp = if format >= FORMAT_3 { catalog.stamp() } else { catalog.applied_index().into() };
     let Stamp { term, index: applied_index, serial } = stamp;
     let header = pb::SnapshotHeader { version: format, applied_index, term, serial };
     write_item(Item::Header(header), &mut buffer, &mut sink)?;

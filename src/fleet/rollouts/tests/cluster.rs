@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Gate, Mutation, NewCredentials,
-    NewPassword, Outcome, Rejection, TopicAliases,
+    Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
+    Outcome, Rejection, TopicAliases,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
@@ -73,6 +73,7 @@ pub struct SimulatedCluster {
     pub finished: Vec<Arc<Rollout>>,
     /// The monotonic time at which `now` was zero.
     origin: Instant,
+    first_format: u32,
     inbox: RolloutInbox,
     schedule: RolloutSchedule,
     elected_at: Timestamp,
@@ -90,6 +91,7 @@ impl SimulatedCluster {
             events: Vec::new(),
             finished: Vec::new(),
             origin: clock::monotonic(),
+            first_format: format,
             inbox: RolloutInbox::default(),
             schedule: RolloutSchedule::new(cpu_time),
             elected_at: Timestamp::default(),
@@ -168,7 +170,7 @@ impl SimulatedCluster {
         spec.check().unwrap();
         let plan = RolloutPlan::compile(&spec).unwrap();
         let rollout = Rollout::new(self.catalog.applied_index(), registry(), name.into(), spec, self.now);
-        let new = NewRollout::new(self.catalog.clone(), rollout, &plan, true);
+        let new = NewRollout::new(self.catalog.clone(), rollout, &plan);
         self.control(name, RolloutAction::Create(Box::new(new.rollout))).map(|_| new.overtakes)
     }
 
@@ -193,7 +195,7 @@ impl SimulatedCluster {
             settings: RolloutSettings { config_bytes_max: 1000, topics: TopicOptions::default() },
         };
         let (mut changes, wait) = self.schedule.decide(&round, &signals);
-        if !self.catalog.has(Gate::KEPT_WAVE_PLACES) {
+        if self.first_format == 7 {
             changes.iter_mut().for_each(|change| override_started_devices(&round, change));
         }
         self.last_proposal = changes;

@@ -4,7 +4,7 @@
 //! act at random on a [`cluster`] with a driven clock, small quotas and changing leaders. The [`checker`] compares what
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
 //! [`exposure`] checks that waves and rollbacks limit the damage of a bad change.
-//! [`overrides`] tests a newer patch for a device that has already started, and [`upgrade`] the switch to format 7.
+//! [`overrides`] tests a newer patch for a device that has already started, and [`upgrade`] the data of format 6.
 //!
 //! `ROOKERY_ROLLOUT_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one. Even seeds use the tiny
 //! thresholds.
@@ -150,17 +150,6 @@ fn rollouts_and_bulk_changes_account_for_every_device() {
     let failed: Vec<_> =
         (first..first + variable("ROOKERY_ROLLOUT_RUNS", 20)).filter(fails).take(10).collect();
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
-}
-
-#[test]
-fn the_model_finds_the_faults_of_format_6() {
-    use Property::{
-        Counted, ExitCode, History, NewerWins, OneConnection, Paused, SameDevices, SameEnd, SameOrder,
-    };
-    expect_violations(
-        6,
-        &[Counted, ExitCode, SameDevices, SameOrder, SameEnd, Paused, NewerWins, OneConnection, History],
-    );
 }
 
 #[test]

@@ -29,84 +29,66 @@ fn evaluate(source: &str) -> Result<Json, NoValue> {
     value_of(&compile(source).unwrap())
 }
 
-fn check_examples(format: u32, examples: &[(&str, Json)]) {
+fn check_examples(examples: &[(&str, Json)]) {
     for (source, value) in examples {
         let expression = compile(source).unwrap();
         assert_eq!(value_of(&expression).as_ref(), Ok(value), "{source}");
-        assert_eq!(expression.format, format, "{source}");
     }
 }
 
 #[test]
-fn newer_search_variables_need_format_7_but_equal_keys_and_strings_do_not() {
-    let format_of =
-        |source: &str| with_deep_stack(|| Expression::compile(source, Vocabulary::Device)).unwrap().format;
-    assert_eq!(["silent", "!disabled", "online && last_report_s > 60"].map(format_of), [7; 3]);
-    assert_eq!(["state.silent", "state.mode == 'disabled'"].map(format_of), [3; 2]);
-    assert_eq!(["device.type == 'user'", "device . type == 'user'"].map(format_of), [7; 2]);
-    assert_eq!(["state.device.type == 'x'", "device.name == 'device.type'"].map(format_of), [3; 2]);
-    assert!(compile("silent").is_err(), "outputs have no such variable");
+fn outputs_cannot_read_search_variables() {
+    assert!(with_deep_stack(|| Expression::compile("silent", Vocabulary::Device)).is_ok());
+    assert!(compile("silent").is_err());
 }
 
 #[test]
 fn optional_access_covers_missing_keys_nulls_and_short_lists() {
-    check_examples(
-        4,
-        &[
-            ("json.?t.orValue(1 / 0)", json!(21)),
-            ("json.?x.y.orValue(0)", json!(0)),
-            ("json.?none.orValue(5) * 2", json!(10)),
-            ("json.?empty[0].rssi.orValue(-1)", json!(-1)),
-            ("json.n.l[?1].value()", json!(2)),
-            ("json.?x.or(json.?t.y).or(json.?f)", json!(21.5)),
-            ("[has(json.?x.y), has(json.?n.l), json.?none.hasValue()]", json!([false, true, false])),
-            ("{'t': json.?t, 'x': json.?x, ?'y': json.?y}", json!({ "t": 21, "x": null })),
-            ("[?json.x, 1]", json!([1])),
-        ],
-    );
+    check_examples(&[
+        ("json.?t.orValue(1 / 0)", json!(21)),
+        ("json.?x.y.orValue(0)", json!(0)),
+        ("json.?none.orValue(5) * 2", json!(10)),
+        ("json.?empty[0].rssi.orValue(-1)", json!(-1)),
+        ("json.n.l[?1].value()", json!(2)),
+        ("json.?x.or(json.?t.y).or(json.?f)", json!(21.5)),
+        ("[has(json.?x.y), has(json.?n.l), json.?none.hasValue()]", json!([false, true, false])),
+        ("{'t': json.?t, 'x': json.?x, ?'y': json.?y}", json!({ "t": 21, "x": null })),
+        ("[?json.x, 1]", json!([1])),
+    ]);
     assert_eq!(evaluate("json.?none * 1.8"), Err(NoValue::MissingKey("none".into())));
 }
 
 #[test]
 fn strings_and_bytes_are_taken_apart() {
-    check_examples(
-        4,
-        &[
-            ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
-            ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
-            ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
-            ("to_hex(from_base64('AQL/Aw').substring(1, 3))", json!("02ff")),
-            ("[int_be(from_hex('FF38')), uint_be(from_hex('FF38'))]", json!([-200, 65336])),
-            ("[int_le(from_hex('38ff')), uint_le(from_hex('0001'))]", json!([-200, 256])),
-        ],
-    );
+    check_examples(&[
+        ("'a,,é'.split(',') + 'xé'.split('')", json!(["a", "", "é", "x", "é"])),
+        ("['21°C'.substring(2), '21°C'.substring(0, 3), ' a '.trim()]", json!(["°C", "21°", "a"])),
+        ("[parse_hex('0x1F'), parse_hex('ffffffffffffffff')]", json!([31, u64::MAX])),
+        ("to_hex(from_base64('AQL/Aw').substring(1, 3))", json!("02ff")),
+        ("[int_be(from_hex('FF38')), uint_be(from_hex('FF38'))]", json!([-200, 65336])),
+        ("[int_le(from_hex('38ff')), uint_le(from_hex('0001'))]", json!([-200, 256])),
+    ]);
     assert_eq!(evaluate("string(json.sim)"), Ok(json!("89490200001234567891")));
 }
 
 #[test]
 fn replace_changes_every_occurrence() {
-    check_examples(
-        9,
-        &[
-            ("'Küche a b'.replace(' ', '-').replace('ü', 'ue').replace('x', 'y')", json!("Kueche-a-b")),
-            ("['aaa'.replace('aa', ''), 'xé'.replace('', '.')]", json!(["a", ".x.é."])),
-        ],
-    );
+    check_examples(&[
+        ("'Küche a b'.replace(' ', '-').replace('ü', 'ue').replace('x', 'y')", json!("Kueche-a-b")),
+        ("['aaa'.replace('aa', ''), 'xé'.replace('', '.')]", json!(["a", ".x.é."])),
+    ]);
 }
 
 #[test]
 fn times_are_parsed_in_their_zone() {
-    check_examples(
-        4,
-        &[
-            ("parse_time('2026-07-01T12:00:00', 'Europe/Berlin')", json!("2026-07-01T10:00:00Z")),
-            ("parse_time('2026-01-01 12:00:00.25', 'Europe/Berlin')", json!("2026-01-01T11:00:00.25Z")),
-            ("parse_time('2026-10-25T02:30:00', 'Europe/Berlin')", json!("2026-10-25T00:30:00Z")),
-            ("parse_time('2026-03-29T02:30:00', 'Europe/Berlin')", json!("2026-03-29T01:30:00Z")),
-            ("parse_time('2026-07-01T12:00:00-05:00', 'UTC')", json!("2026-07-01T17:00:00Z")),
-            ("parse_time('31.12.2026 23:00', '+05:30', '%d.%m.%Y %H:%M')", json!("2026-12-31T17:30:00Z")),
-        ],
-    );
+    check_examples(&[
+        ("parse_time('2026-07-01T12:00:00', 'Europe/Berlin')", json!("2026-07-01T10:00:00Z")),
+        ("parse_time('2026-01-01 12:00:00.25', 'Europe/Berlin')", json!("2026-01-01T11:00:00.25Z")),
+        ("parse_time('2026-10-25T02:30:00', 'Europe/Berlin')", json!("2026-10-25T00:30:00Z")),
+        ("parse_time('2026-03-29T02:30:00', 'Europe/Berlin')", json!("2026-03-29T01:30:00Z")),
+        ("parse_time('2026-07-01T12:00:00-05:00', 'UTC')", json!("2026-07-01T17:00:00Z")),
+        ("parse_time('31.12.2026 23:00', '+05:30', '%d.%m.%Y %H:%M')", json!("2026-12-31T17:30:00Z")),
+    ]);
 }
 
 #[test]
@@ -118,7 +100,7 @@ fn senml_base_fields_apply_until_they_change() {
         { "n": "a/y", "t": 1_699_999_995, "u": "V", "vb": true },
         { "n": "b", "t": 1_767_225_590, "u": "A", "v": 1.5 },
     ]);
-    check_examples(4, &[(&format!("senml({pack}, '2026-01-01T00:00:00Z')"), resolved)]);
+    check_examples(&[(&format!("senml({pack}, '2026-01-01T00:00:00Z')"), resolved)]);
 }
 
 /// A record with only base fields used to become an item without a value.
@@ -142,21 +124,18 @@ fn a_flag_can_be_read_from_every_status_byte() {
 
 #[test]
 fn floats_signed_integers_and_times_become_numbers() {
-    check_examples(
-        5,
-        &[
-            ("float_be(from_hex('41aa') + from_hex('6666'))", json!(21.3)),
-            ("float_le(from_hex('000000000000f8bf'))", json!(-1.5)),
-            ("float_be(from_hex('7fc00000'))", Json::Null),
-            (
-                "[to_signed(4294967284, 32), to_signed(4294967284, 8), to_signed(244.0, 8)]",
-                json!([-12, -12, -12]),
-            ),
-            ("[to_signed(json.big, 64), to_signed(127, 8), to_signed(-3, 16)]", json!([-1, 127, -3])),
-            ("to_unix('2026-01-01T12:00:00.5Z') - to_unix('2026-01-01T12:00:00Z')", json!(0.5)),
-            ("to_unix('1970-01-01 01:01', 'Europe/Berlin')", json!(60)),
-        ],
-    );
+    check_examples(&[
+        ("float_be(from_hex('41aa') + from_hex('6666'))", json!(21.3)),
+        ("float_le(from_hex('000000000000f8bf'))", json!(-1.5)),
+        ("float_be(from_hex('7fc00000'))", Json::Null),
+        (
+            "[to_signed(4294967284, 32), to_signed(4294967284, 8), to_signed(244.0, 8)]",
+            json!([-12, -12, -12]),
+        ),
+        ("[to_signed(json.big, 64), to_signed(127, 8), to_signed(-3, 16)]", json!([-1, 127, -3])),
+        ("to_unix('2026-01-01T12:00:00.5Z') - to_unix('2026-01-01T12:00:00Z')", json!(0.5)),
+        ("to_unix('1970-01-01 01:01', 'Europe/Berlin')", json!(60)),
+    ]);
 }
 
 #[test]

@@ -59,7 +59,6 @@ fn compare(context: &Context<'_, '_>, source: &str) {
     let expression = Expression::compile(source, Vocabulary::Message).unwrap();
     let kind = |error| if matches!(error, NoValue::MissingKey(_)) { "missing" } else { "failed" };
     assert_eq!(value_of(&expression).map_err(kind), expected, "{source}");
-    assert_eq!(expression.format, 3, "{source}");
 }
 
 #[test]

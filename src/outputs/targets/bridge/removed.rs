@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Command, OutputChange};
 use rookery_engine::domain::output::Output;
-use rookery_engine::store::{CatalogHandle, Feature};
+use rookery_engine::store::CatalogHandle;
 use smol_str::SmolStr;
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until};
@@ -106,9 +106,7 @@ pub(super) async fn store_finished(
     while finished.changed().await.is_ok() {
         let filters = finished.borrow_and_update().clone();
         let change = OutputChange::ForgetFilters { id: output.id, revision: output.revision, filters };
-        let is_stored = catalog.supports(Feature::FINISHED_BRIDGE_FILTERS)
-            && catalog.propose(Command::ChangeOutput(change)).await.is_ok();
-        if !is_stored {
+        if catalog.propose(Command::ChangeOutput(change)).await.is_err() {
             sleep(STORE_RETRY_DELAY).await;
             finished.mark_changed();
         }

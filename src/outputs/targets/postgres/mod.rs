@@ -2,11 +2,11 @@
 //!
 //! The transaction that inserts into the user's [`table`] also records the [`progress`] of each partition, and leaves
 //! out the messages that are recorded already. That holds if the [`connection`] loses the answer to COMMIT, if a node
-//! wakes up after another has taken over, and after a [`rewind`] of the queue. It needs no unique index.
+//! wakes up after another has taken over, and after a restore, because each leader starts a new term. It needs no
+//! unique index.
 
 mod connection;
 mod progress;
-mod rewind;
 mod table;
 
 use std::sync::Arc;
@@ -24,12 +24,10 @@ use tokio_postgres::types::Type;
 
 use self::connection::{PostgresConnection, PostgresServer};
 use self::progress::{NO_POSITION, ProgressTable, TermPositions, position_of};
-use self::rewind::RewindCheck;
 use self::table::{TableLayout, UserTable, quoted};
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts, TransactionalTarget};
 use crate::definition::Definition;
 use crate::definition::target::PostgresKeys;
-use crate::host::OutputHost;
 
 /// A node that is paused or cut off within a transaction keeps its progress rows locked for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
@@ -38,7 +36,6 @@ pub(super) struct PostgresTarget {
     server: PostgresServer,
     table: UserTable,
     progress: ProgressTable,
-    rewind: RewindCheck,
     /// The SQL that starts a transaction. Settings are transaction-local and statements unnamed, to support poolers.
     begin: String,
     pool: ConnectionPool<Writer>,
@@ -53,17 +50,6 @@ struct Writer {
 
 /// The records of one message.
 type MessageRows<'a> = &'a [BatchEntry<'a>];
-
-enum WriteError {
-    Database(Error),
-    Rewound(SendFailure),
-}
-
-impl From<Error> for WriteError {
-    fn from(error: Error) -> Self {
-        Self::Database(error)
-    }
-}
 
 impl Writer {
     async fn execute(&self, statements: &str) -> Result<(), Error> {
@@ -81,7 +67,6 @@ impl Writer {
 
 impl PostgresTarget {
     pub fn new(
-        host: &Arc<OutputHost>,
         definition: &Definition,
         keys: &PostgresKeys,
         id: QueueId,
@@ -100,7 +85,6 @@ impl PostgresTarget {
                 upsert: keys.upsert.clone(),
             },
             progress: ProgressTable { name: format!("{schema}rookery_progress"), queue_id: id.to_string() },
-            rewind: RewindCheck::new(host, id),
             begin: format!(
                 "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL client_min_messages = error; \
                  SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL statement_timeout = {}",
@@ -171,13 +155,10 @@ impl PostgresTarget {
         writer: &Writer,
         batch: &[BatchEntry<'_>],
         receipts: &SendReceipts,
-    ) -> Result<(), WriteError> {
+    ) -> Result<(), Error> {
         let client = &writer.connection.client;
         let known = self.begin(writer, batch).await?;
-        let Sorted { new, starts, reached, repeated } = sort_out(batch, &known);
-        for (key, position) in repeated {
-            self.rewind.check(key, position).await.map_err(WriteError::Rewound)?;
-        }
+        let Sorted { new, starts, reached } = sort_out(batch, &known);
         let ignored = self.insert_counting(writer, &new).await?;
         writer.connection.expect_answer(&[]);
         for (key, position) in known {
@@ -200,11 +181,8 @@ impl PostgresTarget {
     }
 
     /// Interprets the result of a transaction, and keeps the connection unless the database is at fault.
-    async fn finish(&self, writer: Writer, result: Result<(), WriteError>) -> Result<(), SendFailure> {
-        let result = result.map_err(|error| match error {
-            WriteError::Database(error) => self.server.failure(&error),
-            WriteError::Rewound(failure) => failure,
-        });
+    async fn finish(&self, writer: Writer, result: Result<(), Error>) -> Result<(), SendFailure> {
+        let result = result.map_err(|error| self.server.failure(&error));
         if let Err(failure) = &result {
             // If the INSERT fails without rows too, no row is to blame.
             let is_healthy = failure.blame != Blame::Target
@@ -231,8 +209,6 @@ struct Sorted<'a> {
     starts: Vec<usize>,
     /// The positions after these messages.
     reached: TermPositions,
-    /// The recorded positions that cover the other messages.
-    repeated: TermPositions,
 }
 
 fn sort_out<'a>(batch: &'a [BatchEntry<'a>], known: &TermPositions) -> Sorted<'a> {
@@ -240,9 +216,7 @@ fn sort_out<'a>(batch: &'a [BatchEntry<'a>], known: &TermPositions) -> Sorted<'a
     let mut start = 0;
     for rows in batch.chunk_by(|one, next| std::ptr::eq(one.message, next.message)) {
         let (key, number) = position_of(&rows[0]);
-        if let Some(position) = known.get(&key).filter(|position| number <= **position) {
-            sorted.repeated.insert(key, *position);
-        } else {
+        if known.get(&key).is_none_or(|position| number > *position) {
             sorted.new.push(rows);
             sorted.starts.push(start);
             sorted.reached.insert(key, number);
@@ -258,8 +232,7 @@ impl OutputTarget for PostgresTarget {
             if let Some(writer) = self.pooled() {
                 match self.write(&writer, batch, receipts).await {
                     // A firewall or a restart has closed a pooled connection. Trying again is harmless.
-                    Err(WriteError::Database(error))
-                        if error.code().is_none_or(|code| *code == SqlState::ADMIN_SHUTDOWN) => {}
+                    Err(error) if error.code().is_none_or(|code| *code == SqlState::ADMIN_SHUTDOWN) => {}
                     result => return self.finish(writer, result).await,
                 }
             }
@@ -298,7 +271,7 @@ impl TransactionalTarget for PostgresTarget {
                 None => self.prepare("COMMIT").await?,
             };
             let result = self.try_rows(&writer, batch).await;
-            self.finish(writer, result.map_err(WriteError::Database)).await
+            self.finish(writer, result).await
         })
     }
 }

@@ -8,13 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use super::merge::merge_by_key;
 use super::orders::{DevicesByAge, DevicesByName};
-use super::page::PageError;
 use super::record_index::RecordIndex;
 use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::entity::{Device, Registry};
@@ -118,30 +115,9 @@ pub struct DevicePosition {
     pub id: SmolStr,
 }
 
-/// Marks page tokens, to distinguish them from those of other listings.
-const TOKEN_KIND: char = 'n';
-
 impl DevicePosition {
     fn of(device: &Device) -> Self {
         Self { name: device.name.clone(), id: device.id.as_str().into() }
-    }
-
-    /// Encodes the position as a page token of releases up to 0.7.0.
-    pub fn encode(&self) -> String {
-        // Names and IDs cannot contain a slash.
-        URL_SAFE_NO_PAD.encode(format!("{TOKEN_KIND}{}/{}", self.name, self.id))
-    }
-
-    /// Decodes a page token.
-    ///
-    /// # Errors
-    /// [`PageError::BadToken`].
-    pub fn decode(text: &str) -> Result<Self, PageError> {
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| PageError::BadToken)?;
-        let text = std::str::from_utf8(&bytes).map_err(|_| PageError::BadToken)?;
-        let (name, id) =
-            text.strip_prefix(TOKEN_KIND).and_then(|it| it.split_once('/')).ok_or(PageError::BadToken)?;
-        Ok(Self { name: name.into(), id: id.into() })
     }
 }
 

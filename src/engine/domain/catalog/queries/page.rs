@@ -100,12 +100,6 @@ impl PageToken {
         Self { created_at, id: SmolStr::new(id), ordinal: 0, listed: Vec::new() }
     }
 
-    /// The token in the form that releases up to 0.7.0 can read.
-    #[must_use]
-    pub fn by_ordinal(self) -> Self {
-        Self { listed: Vec::new(), ..self }
-    }
-
     /// The token as text for a client: opaque, URL-safe, at most 100 characters.
     pub fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(10 + self.id.len());
@@ -154,7 +148,7 @@ mod tests {
             ordinal: 255,
             listed: vec![[7; 6]; crate::domain::alias::ALIASES_PER_DEVICE_MAX - 1],
         };
-        for token in [token.clone().by_ordinal(), token] {
+        for token in [PageToken { listed: Vec::new(), ..token.clone() }, token] {
             let text = token.encode();
             assert!(text.len() <= PAGE_TOKEN_CHARACTERS_MAX, "{}", text.len());
             assert_eq!(PageRequest::parse(0, 1000, &text), Ok(PageRequest { size: 100, after: Some(token) }));

@@ -1,9 +1,8 @@
 //! Applies changes to individual labels, aliases and log options, and computes the resulting fields.
 
-use crate::domain::catalog::command::{AttributesPatch, Change, EntriesPatch, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::command::AttributesPatch;
 use crate::domain::catalog::entity::TopicAliases;
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::state::Catalog;
 use crate::domain::id::FolderId;
 use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
@@ -49,45 +48,5 @@ impl AttributesPatch {
             Some(options) => Some(options.clone().unwrap_or_else(|| LogOptions::default_for(folder))),
             None => self.entries.log_options.as_ref().map(|edit| present.edited(edit)),
         }
-    }
-}
-
-impl Catalog {
-    /// Converts per-entry edits into whole-field replacements, for data formats without per-entry edits. The result is
-    /// based on the current state, so it is correct only if no other change is applied first.
-    ///
-    /// # Errors
-    /// [`Rejection`], the same as if the command were applied.
-    pub fn with_whole_fields(&self, mut change: Change) -> Result<Change, Rejection> {
-        let patch = match &mut change {
-            Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options }) => {
-                let present = self.existing_registry(id)?;
-                attributes.labels = attributes.new_labels(&present.attributes.labels)?;
-                let folder = &present.attributes.folder_id;
-                *log_options = attributes
-                    .new_log_options(log_options.as_ref(), &present.attributes.log_options, folder)
-                    .map(Some);
-                attributes
-            }
-            Change::UpdateBroker(UpdateBroker { id, attributes, log_options, .. }) => {
-                let present = self.existing_broker(id)?;
-                attributes.labels = attributes.new_labels(&present.attributes.labels)?;
-                let folder = &present.attributes.folder_id;
-                *log_options = attributes
-                    .new_log_options(log_options.as_ref(), &present.attributes.log_options, folder)
-                    .map(Some);
-                attributes
-            }
-            Change::UpdateDevice(input) => {
-                let present = self.existing_device(&input.id)?;
-                input.attributes.labels = input.attributes.new_labels(&present.labels)?;
-                input.topic_aliases =
-                    input.attributes.new_aliases(input.topic_aliases.as_ref(), &present.topic_aliases);
-                &mut input.attributes
-            }
-            _ => return Ok(change),
-        };
-        patch.entries = EntriesPatch::default();
-        Ok(change)
     }
 }

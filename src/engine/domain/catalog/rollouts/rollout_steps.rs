@@ -107,7 +107,7 @@ impl Catalog {
 
     fn may_start(&self, rollout: &Rollout, device: &DeviceId, start: &DeviceStart) -> bool {
         let has_room = match start {
-            DeviceStart::Send(_) if self.queues_commands(rollout) => rollout.needs_pass(true),
+            DeviceStart::Send(_) if self.queues_commands(rollout) => rollout.needs_pass(),
             DeviceStart::Unchanged { .. } => rollout.state == RolloutState::Running,
             DeviceStart::Overridden { .. } => true,
             _ => rollout.room() > 0,

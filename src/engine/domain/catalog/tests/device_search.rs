@@ -1,7 +1,7 @@
 //! Searching devices by name, with pages that survive changes.
 
 use super::*;
-use crate::domain::catalog::{DeviceDirectory, DevicePosition, DeviceSearch, FoundDevices};
+use crate::domain::catalog::{DeviceDirectory, DeviceSearch, FoundDevices};
 use crate::domain::id::TokenId;
 use crate::domain::token::{ApiToken, FolderGrant, Role, TokenProof};
 
@@ -88,7 +88,7 @@ fn pages_follow_each_other_while_devices_come_and_go() {
     let mut fixture = fleet();
     let first = find(&fixture.catalog, &search("pump", 2));
     assert_eq!((names(&first), first.total), (vec!["Pump-1", "pump-2"], 5));
-    let token = first.next.expect("there are more").encode();
+    let after = Some(first.next.expect("there are more"));
     // Delete the page's last device and the next one. Then add one device before the cursor and one after it.
     for id in ["d3", "d0"] {
         fixture.done(Change::DeleteDevice { id: DeviceId::new(id) });
@@ -96,13 +96,9 @@ fn pages_follow_each_other_while_devices_come_and_go() {
     for (id, name) in [("new1", "pump-0"), ("new2", "pump-45")] {
         fixture.done(Change::CreateDevice(CreateDevice { name: name.into(), ..device(id, "r") }));
     }
-    let after = Some(DevicePosition::decode(&token).expect("it was made here"));
     let rest = find(&fixture.catalog, &DeviceSearch { after, ..search("pump", 3) });
     assert_eq!((names(&rest), rest.total), (vec!["pump-4", "pump-45", "pump-5"], 5));
     assert_eq!(rest.next, None);
-    for forged in ["x", "!", "AQAAAAAAAAAAAA", "день"] {
-        assert!(DevicePosition::decode(forged).is_err(), "{forged}");
-    }
 }
 
 #[test]

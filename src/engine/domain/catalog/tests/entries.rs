@@ -1,9 +1,9 @@
 //! Changes of single labels, aliases and log options.
 
-use super::{Fixture, create_registry};
+use super::Fixture;
 use crate::domain::alias::ALIASES_PER_DEVICE_MAX;
 use crate::domain::catalog::{
-    AttributesPatch, Change, Edits, EntriesPatch, OperationResponse, Rejection, UpdateDevice, UpdateRegistry,
+    AttributesPatch, Change, Edits, EntriesPatch, Rejection, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::log_options::{LogDestination, LogLevel, LogOptions, LogOptionsEdit};
@@ -72,21 +72,4 @@ fn labels_and_log_options_change_one_by_one() {
         registry.attributes.log_options,
         LogOptions { disabled: false, destination: folder, min_level: LogLevel::Warn }
     );
-}
-
-#[test]
-fn with_whole_fields_the_outcome_is_the_same() {
-    let mut fixture = Fixture::new();
-    let change = aliases("d1", &[("new", Some("$devices/{id}/events")), ("temp", None)]);
-    let whole = fixture.catalog.with_whole_fields(change.clone()).expect("the device is there");
-    let Change::UpdateDevice(UpdateDevice { attributes, .. }) = &whole else { panic!("an update") };
-    assert_eq!(*attributes, AttributesPatch::default());
-    let mut other = Fixture::new();
-    let (one, other) = (fixture.done(change), other.done(whole));
-    assert!(matches!(&one.response, OperationResponse::Device(_)));
-    assert_eq!(one.response, other.response);
-    let creation = create_registry("r3", "");
-    assert_eq!(fixture.catalog.with_whole_fields(creation.clone()), Ok(creation), "it has whole fields");
-    let unknown = fixture.catalog.with_whole_fields(aliases("nobody", &[("a", None)]));
-    assert!(matches!(unknown, Err(Rejection::NotFound { .. })));
 }
