@@ -178,7 +178,6 @@ class ChartValues(unittest.TestCase):
             "edge.autoscaling.enabled=true": 2,
             "edge.autoscaling.enabled=true,mqtt.service.edgeOnly=true": 1,
             "edge.autoscaling.enabled=true,rebalance.mode=never": 0,
-            "edge.autoscaling.enabled=true,image.tag=0.3.0": 0,
         }
         for values, sets in cases.items():
             done = template("", f"--set={values}")

@@ -12,8 +12,7 @@ image:
 imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
-# The name that the console and the CLI's prompts show, such as "production". Clear it before you run a release
-# older than 0.10.0.
+# The name that the console and the CLI's prompts show, such as "production".
 displayName: ""
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
@@ -163,8 +162,6 @@ api:
 tls:
   # A Secret of type kubernetes.io/tls. Nodes reload a renewed certificate without a restart.
   secretName: ""
-  # Unused. Accepted for compatibility with earlier charts.
-  caKey: ca.crt
   serverName: ""
   # Without secretName, the chart generates a CA and a certificate that is valid for this many days. The certificate
   # covers the Services and these names and addresses. If you change either value, the same CA issues a new one.

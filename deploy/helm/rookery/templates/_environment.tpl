@@ -10,10 +10,8 @@ replace the chart's variables, because Helm 4 rejects duplicate names. */ -}}
 {{- $_ := set $own "ROOKERY_SECURITY__TLS_CERT" "/etc/rookery/tls/tls.crt" -}}
 {{- $_ = set $own "ROOKERY_SECURITY__TLS_KEY" "/etc/rookery/tls/tls.key" -}}
 {{- $_ = set $own "ROOKERY_PRE_STOP_S" (include "rookery.preStopSeconds" $root) -}}
-{{- if include "rookery.isRecent" $root -}}
 {{- /* Without this variable, `rookery doctor` would report the cluster settings below as errors. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__JOIN" (include "rookery.join" $root) -}}
-{{- end -}}
 
 {{- /* For CLI commands that run in the pod. They trust the node's own certificate, whatever its issuer and
 names. */ -}}
@@ -29,24 +27,21 @@ names. */ -}}
 {{- else -}}
 {{- /* Lets the cluster grow to five voters, and shrink again, without a restart. */ -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__VOTERS" "5" -}}
-{{- if include "rookery.isRecent" $root -}}
 {{- $_ = set $fields "ROOKERY_QUEUES__ZONE" (.nodes.zoneFrom | default "metadata.labels['topology.kubernetes.io/zone']") -}}
 {{- if .nodes.persistence.enabled -}}
 {{- $record := printf "%s-cluster/%s" (include "rookery.fullname" $root) (include "rookery.recordKey" $root) -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__KUBERNETES_RECORD" $record -}}
 {{- end -}}
 {{- end -}}
-{{- end -}}
 
-{{- /* Only the pods behind the MQTT Service rebalance. Releases before 0.4.0 refuse the setting. */ -}}
+{{- /* Only the pods behind the MQTT Service rebalance. */ -}}
 {{- $mode := ($values.rebalance).mode | default "auto" -}}
 {{- $rebalances := or (eq $mode "always") (and (eq $mode "auto") $values.edge.autoscaling.enabled) -}}
 {{- $hasClients := or (eq .component "edge") (not $values.mqtt.service.edgeOnly) -}}
-{{- if and $rebalances $hasClients (not (regexMatch "^v?0\\.[123]([.-]|$)" (toString $values.image.tag))) -}}
+{{- if and $rebalances $hasClients -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__REBALANCE_RATE" (($values.rebalance).sessionsPerSecond | default 20) -}}
 {{- end -}}
 
-{{- /* Releases before 0.10.0 refuse the setting, even if it is empty. */ -}}
 {{- with $values.displayName -}}
 {{- $_ = set $own "ROOKERY_CLUSTER__DISPLAY_NAME" . -}}
 {{- end -}}

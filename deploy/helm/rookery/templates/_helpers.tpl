@@ -113,13 +113,6 @@ image: "{{ .Values.image.repository }}:{{ include "rookery.text" (.Values.image.
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
-{{- /* Empty if image.tag names a release before 0.3.0, which refuses to start with settings that it does not know. */ -}}
-{{- define "rookery.isRecent" -}}
-{{- if not (regexMatch "^v?0\\.[12]\\." (toString .Values.image.tag)) -}}
-true
-{{- end -}}
-{{- end -}}
-
 {{- /* The spec of a PersistentVolumeClaim, from values with size and storageClass. */ -}}
 {{- define "rookery.claim" -}}
 accessModes: [ReadWriteOnce]

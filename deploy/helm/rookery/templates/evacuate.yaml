@@ -3,7 +3,7 @@
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $full -}}
 {{- $leaving := list -}}
 {{- /* A StatefulSet that is scaled to 0 keeps its queue replicas. */ -}}
-{{- if and $staying (include "rookery.isRecent" .) -}}
+{{- if $staying -}}
 {{- range $ordinal := untilStep $staying (dig "spec" "replicas" 0 $live | int) 1 -}}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $full $ordinal) -}}
 {{- /* Skip unready pods, which may never have joined, and pods of releases without queues. */ -}}
