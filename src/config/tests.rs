@@ -199,7 +199,7 @@ fn values_may_be_written_as_the_manual_writes_them() {
     let text = "[node]\ndrain_rate = \"1500\"\ngrace_period_s = \"2 min\"\n[security]\ntls_names = \"a, b\"\n\
         [limits]\nqueue_bytes_max = \"16 MiB\"\nconnections_max = \"65,536\"\nretain_flag_on_stored = \"False\"\n\
         [cluster]\nlease_ms = \"3s\"\n";
-    for text in [text.to_owned(), text.replace('\n', "\r"), format!("```toml\n{text}```\n")] {
+    for text in [text.to_owned(), text.replace('\n', "\r")] {
         let Config { node, security, limits, cluster, .. } = with_file(&text).expect("valid");
         assert_eq!((node.drain_rate, node.grace_period.as_secs()), (1500, 120));
         assert_eq!((limits.queue_bytes_max, limits.connections_max), (16 << 20, 65_536));
@@ -291,10 +291,16 @@ fn a_file_is_read_as_editors_save_it() {
 }
 
 #[test]
+fn a_log_filter_needs_valid_levels() {
+    for filter in ["inof", "warning,rookery::api=debug", "info,rookery::api=verbose"] {
+        let error = with_file(&format!("[log]\nfilter = {filter:?}\n")).expect_err(filter).to_string();
+        assert!(error.contains("log.filter") && error.contains("warn, info, debug"), "{error}");
+    }
+    assert_eq!(with_file("[log]\nfilter = \"WARN, hyper\"\n").expect("valid").log.filter, "WARN,hyper");
+}
+
+#[test]
 fn likely_typos_cause_warnings_but_no_errors() {
-    let config = with_file("[log]\nfilter = \"inof,rookery::api=warning\"\n").expect("it has run until now");
-    assert_eq!(config.log.filter, "info,rookery::api=warn");
-    assert!(config.notes[0].contains("inof"), "{:?}", config.notes);
     let note = environment::unread_variable("ROOKERY_NODE_NAME").expect("one underscore is missing");
     assert!(note.contains("ROOKERY_NODE__NAME"), "{note}");
     assert!(

@@ -10,7 +10,7 @@ use rookery_engine::domain::plain_text;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::host::hosts;
-use rookery_engine::input::log_filter::{NormalizedFilter, understand};
+use rookery_engine::input::log_filter;
 use tracing_subscriber::EnvFilter;
 
 use super::settings::{Limits, Raw, RawCluster, RawQuotas};
@@ -399,12 +399,11 @@ impl ProblemList {
         }
     }
 
-    /// A misspelled level is corrected with a warning, so that a node with an existing configuration still starts.
     fn log_filter(&mut self, value: &str) -> String {
-        let NormalizedFilter { filter, misspelled } = understand(value);
-        if let Some((word, level)) = misspelled {
-            self.notes.push(format!("log.filter: {word:?} is not a log level; using {level}"));
-        }
+        let filter = log_filter::normalize(value).unwrap_or_else(|error| {
+            self.add("log.filter", value, error.to_string());
+            String::new()
+        });
         if let Err(error) = EnvFilter::try_new(&filter) {
             self.add(
                 "log.filter",

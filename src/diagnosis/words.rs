@@ -1,5 +1,6 @@
 //! The wording of a finding, and helpers that all languages share.
 
+use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::domain::timestamp::Timestamp;
 
 /// Maximum length of a topic or other detail inside a sentence. The accompanying log records show it in full.
@@ -28,8 +29,5 @@ pub(super) fn minute(at: Timestamp) -> (String, String) {
 
 /// Truncates a long string, and appends an ellipsis.
 pub(super) fn short(subject: &str) -> String {
-    match subject.char_indices().nth(SUBJECT_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}…", &subject[..end]),
-        None => subject.to_owned(),
-    }
+    abridged(subject, SUBJECT_CHARACTERS_MAX, "…")
 }

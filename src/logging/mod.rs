@@ -63,15 +63,8 @@ pub enum FilterError {
     #[error("log filter: {0}")]
     Invalid(#[from] ParseError),
     /// A level is misspelled. `tracing` would treat it as a module name, and log nothing else.
-    #[error(
-        "log filter: {word:?} is not a log level; use off, error, warn, info, debug or trace (did you mean {meant}?)"
-    )]
-    NoLevel {
-        /// The misspelled level.
-        word: String,
-        /// The most similar valid level.
-        meant: &'static str,
-    },
+    #[error("log filter: {0}")]
+    NoLevel(#[from] log_filter::UnknownLevel),
     /// Another library has set up the log, or it was never started.
     #[error("log filter: the log of this process cannot be changed")]
     NotOurs,
@@ -156,18 +149,14 @@ pub fn lines_lost() -> u64 {
 /// # Errors
 /// [`FilterError`]. The previous filter stays active.
 pub fn set_filter(filter: &str) -> Result<(), FilterError> {
-    let understood = log_filter::understand(filter);
-    if let Some((word, meant)) = understood.misspelled {
-        return Err(FilterError::NoLevel { word, meant });
-    }
-    let filter = understood.filter.as_str();
-    let parsed = EnvFilter::try_new(filter)?;
+    let filter = log_filter::normalize(filter)?;
+    let parsed = EnvFilter::try_new(&filter)?;
     let log = LOG.get().ok_or(FilterError::NotOurs)?;
     let mut current = log.filter.lock();
     if !(log.reload)(parsed) {
         return Err(FilterError::NotOurs);
     }
-    filter.clone_into(&mut current);
+    *current = filter;
     Ok(())
 }
 

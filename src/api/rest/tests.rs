@@ -45,7 +45,7 @@ fn path_query_and_body_become_one_message() {
 fn bodies_may_be_empty_or_use_a_bom_or_utf_16() {
     let expected = Ok(r#"{"registryId":"a"}"#);
     let text = "{\"registryId\": \"a\"}\r\n";
-    let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf_16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for body in [text.as_bytes().to_vec(), [b"\xef\xbb\xbf", text.as_bytes()].concat(), utf_16] {
         assert_eq!(read(&Method::POST, DEVICES, &body).as_deref(), expected);
     }

@@ -14,6 +14,7 @@ use std::fmt;
 pub use alphabet::Alphabet;
 use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, MapKey, MessageDescriptor, ReflectMessage, Value};
+use rookery_engine::domain::plain_text::prefix;
 use rookery_engine::mqtt::characters::is_sendable;
 use rookery_engine::mqtt::topic::validate_topic_name;
 pub use rules::{FieldRules, Range};
@@ -202,7 +203,7 @@ fn check_range(
 
 /// The beginning of a value, short enough for an error message.
 fn echo(text: &str) -> &str {
-    text.char_indices().nth(ECHO_CHARACTERS_MAX).map_or(text, |(end, _)| &text[..end])
+    prefix(text, ECHO_CHARACTERS_MAX)
 }
 
 /// Validates a command or twin subtopic. Returns `None` if it is empty.

@@ -79,7 +79,7 @@ impl TokenFile {
         let (file, history_path) = (SecretFile::new(path), data_dir.join(HISTORY_FILE));
         let current = read_token(path)?;
         let recorded = input::file::text(&history_path).unwrap_or_default();
-        let earlier = recorded.lines().filter_map(from_hexadecimal).collect();
+        let earlier = recorded.lines().filter_map(hex::decode).collect();
         let mut this =
             Self { file, store, held, history_path, current, earlier, is_new: true, obstacle: None };
         if this.earlier.last() == Some(&current) {
@@ -240,9 +240,4 @@ fn read_token(file: &Path) -> Result<TokenHash, NodeStartError> {
         );
     }
     Ok(hash_secret(token.as_bytes()))
-}
-
-fn from_hexadecimal(line: &str) -> Option<TokenHash> {
-    let byte = |place: usize| u8::from_str_radix(line.get(place..place + 2)?, 16).ok();
-    (0..line.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
 }

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::device_command::PAYLOAD_BYTES_MAX;
+use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::input::file;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::json;
@@ -245,10 +246,7 @@ fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
     let mut row = Value::facts(answer, Spelling::Snake)?;
     for (name, bytes) in [("payload", &command.payload), ("reply", &command.reply)] {
         let cell = match as_text(bytes) {
-            Some(text) => match text.char_indices().nth(CELL_CHARACTERS_MAX) {
-                Some((end, _)) => format!("{}...", &text[..end]),
-                None => text.to_owned(),
-            },
+            Some(text) => abridged(text, CELL_CHARACTERS_MAX, "..."),
             None => "(not text)".to_owned(),
         };
         row.replace(name, Value::Text(cell));

@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use clap::error::ErrorKind;
 use prost_reflect::{DynamicMessage, Value as Field};
 use rookery_engine::domain::plain_text;
+use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::mqtt::packet::publish::PublishRef;
 use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
@@ -282,10 +283,7 @@ pub(super) fn row(message: &DynamicMessage) -> Result<Value, CliError> {
         && let Some((_, shown)) = fields.iter_mut().find(|(name, _)| name == "payload")
     {
         let text = match String::from_utf8(payload(message)) {
-            Ok(text) => match text.char_indices().nth(PAYLOAD_CHARACTERS_MAX) {
-                Some((end, _)) => format!("{}...", &text[..end]),
-                None => text,
-            },
+            Ok(text) => abridged(&text, PAYLOAD_CHARACTERS_MAX, "..."),
             Err(error) => format!("({} bytes)", error.as_bytes().len()),
         };
         *shown = Value::Text(text);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
+use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::input::document::TextEncoding;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -299,10 +300,6 @@ fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
     if let Some(Value::Object(counts)) = row.get("counts").cloned() {
         counts.into_iter().for_each(|(status, count)| row.push(&status, count));
     }
-    let change = change_text(&typed(answer)?);
-    match change.char_indices().nth(CHANGE_CHARACTERS_MAX) {
-        Some((end, _)) => row.push_text("change", &format!("{}…", &change[..end])),
-        None => row.push_text("change", &change),
-    }
+    row.push_text("change", &abridged(&change_text(&typed(answer)?), CHANGE_CHARACTERS_MAX, "…"));
     Ok(row)
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use rookery_engine::domain::plain_text::one_line;
+use rookery_engine::domain::plain_text::{abridged, one_line};
 
 /// Longer text from an export is truncated.
 const TEXT_CHARACTERS_MAX: usize = 200;
@@ -165,10 +165,7 @@ impl ImportReport {
 
 /// Formats untrusted text as a Markdown code span.
 pub fn code(text: &str) -> String {
-    let mut shown: String = text.chars().take(TEXT_CHARACTERS_MAX).collect();
-    if shown.len() < text.len() {
-        shown.push('…');
-    }
+    let shown = abridged(text, TEXT_CHARACTERS_MAX, "…");
     let shown = one_line(&shown);
     // The fence must be longer than any run of backticks inside.
     let mut longest = 0;

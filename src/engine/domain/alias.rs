@@ -7,6 +7,7 @@ use super::address::{DEVICES, SUBTOPIC_CHARACTERS_MAX, check_subtopic};
 use super::id::DeviceId;
 use super::kind::Kind;
 use super::permission::{Side, reads};
+use crate::domain::plain_text::excerpt;
 use crate::mqtt::topic::{TOPIC_LEVELS_MAX, level_count};
 
 /// Maximum number of aliases per device, as in Yandex IoT Core.
@@ -129,12 +130,6 @@ pub(super) fn is_readable(side: Side, target: &str) -> bool {
 
 fn is_forbidden(character: char) -> bool {
     matches!(character, '+' | '#' | '\0')
-}
-
-/// Truncates user input for an error message.
-fn excerpt(text: &str) -> String {
-    const EXCERPT_CHARACTERS: usize = 100;
-    text.chars().take(EXCERPT_CHARACTERS).collect()
 }
 
 #[cfg(test)]

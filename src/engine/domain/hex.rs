@@ -12,14 +12,12 @@ pub fn encode(bytes: &[u8]) -> String {
 
 /// Reads the output of [`encode`] for exactly `N` bytes.
 pub fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let half = |digit: u8| match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
-    };
-    let mut bytes = [0; N];
-    for (byte, [high, low]) in bytes.iter_mut().zip(text.as_bytes().as_chunks().0) {
-        *byte = half(*high)? << 4 | half(*low)?;
-    }
-    (text.len() == 2 * N).then_some(bytes)
+    let is_lower_case = !text.bytes().any(|digit| digit.is_ascii_uppercase());
+    decode_any(text).filter(|_| is_lower_case)?.try_into().ok()
+}
+
+/// Reads any number of bytes, in either letter case.
+pub fn decode_any(text: &str) -> Option<Vec<u8>> {
+    let half = |digit: &u8| char::from(*digit).to_digit(16);
+    text.as_bytes().chunks(2).map(|pair| Some((half(&pair[0])? << 4 | half(pair.get(1)?)?) as u8)).collect()
 }

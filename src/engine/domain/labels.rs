@@ -6,6 +6,7 @@ use std::fmt;
 use smol_str::SmolStr;
 
 use super::id::is_value_character;
+use crate::domain::plain_text::prefix;
 
 /// Maximum number of pairs on one resource.
 pub const LABELS_MAX: usize = 64;
@@ -61,10 +62,13 @@ impl Labels {
             let (key, value) = (key.as_ref(), value.as_ref());
             entries += 1;
             if !key.starts_with(|c: char| c.is_ascii_lowercase()) || !is_key_text(key) {
-                return Err(LabelError::BadKey { key: shortened(key) });
+                return Err(LabelError::BadKey { key: prefix(key, LABEL_CHARACTERS_MAX).to_owned() });
             }
             if value.len() > LABEL_CHARACTERS_MAX || !value.chars().all(is_value_character) {
-                return Err(LabelError::BadValue { key: key.to_owned(), value: shortened(value) });
+                return Err(LabelError::BadValue {
+                    key: key.to_owned(),
+                    value: prefix(value, LABEL_CHARACTERS_MAX).to_owned(),
+                });
             }
             if labels.len() < LABELS_MAX {
                 labels.insert(SmolStr::new(key), SmolStr::new(value));
@@ -177,10 +181,6 @@ impl fmt::Debug for Labels {
 fn is_key_text(text: &str) -> bool {
     text.len() <= LABEL_CHARACTERS_MAX
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_')
-}
-
-fn shortened(text: &str) -> String {
-    text.chars().take(LABEL_CHARACTERS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -42,6 +42,22 @@ pub fn escaped(text: &str, stays: impl Fn(char) -> bool, escape: impl Fn(char, &
     Cow::Owned(out)
 }
 
+/// The first characters of a text.
+pub fn prefix(text: &str, characters_max: usize) -> &str {
+    text.char_indices().nth(characters_max).map_or(text, |(end, _)| &text[..end])
+}
+
+/// As [`prefix`], and appends `ellipsis` if the text is longer.
+pub fn abridged(text: &str, characters_max: usize, ellipsis: &str) -> String {
+    let shown = prefix(text, characters_max);
+    [shown, if shown.len() < text.len() { ellipsis } else { "" }].concat()
+}
+
+/// The start of user input, for an error message.
+pub fn excerpt(text: &str) -> String {
+    prefix(text, 100).to_owned()
+}
+
 /// Quotes a word for a POSIX shell, if necessary.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,=@%+".contains(character);
@@ -64,6 +80,12 @@ mod tests {
         }
         assert_eq!(one_line("a\u{9b}2J\nb\u{202e}c\u{e0041}"), "a\\u{9b}2J\\nb\\u{202e}c\\u{e0041}");
         assert_eq!(lines("one\ntwo\u{1b}[2J"), "one\ntwo\\u{1b}[2J");
+    }
+
+    #[test]
+    fn a_text_is_shortened_by_characters() {
+        assert_eq!([prefix("день", 2), prefix("день", 4), prefix("день", 0)], ["де", "день", ""]);
+        assert_eq!([abridged("день", 3, "…"), abridged("день", 4, "…")], ["ден…", "день"]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ use super::pattern::{
     is_listed, names_config, overlap, split_condition, widen, without_listed,
 };
 use super::topic_settings::TopicSettings;
+use crate::domain::plain_text::excerpt;
 use crate::mqtt::topic::{TopicFilterError, levels, validate_topic_filter};
 
 /// Maximum number of rules of one registry.
@@ -410,12 +411,6 @@ pub fn built_in_prefix(pattern: &str) -> Option<&'static str> {
             .strip_prefix(prefix)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     })
-}
-
-/// Truncates user input for an error message.
-fn excerpt(text: &str) -> String {
-    const EXCERPT_CHARACTERS: usize = 100;
-    text.chars().take(EXCERPT_CHARACTERS).collect()
 }
 
 #[cfg(test)]

@@ -1,15 +1,16 @@
-//! Reads user-written or exported files, such as fleet files, tables and the configuration. Accepts any named encoding,
-//! any line endings, and a Markdown code fence around the content.
+//! Reads user-written or exported files, such as fleet files, tables and the configuration. Accepts any named encoding
+//! and any line endings.
 
 use std::io::{self, Read};
 use std::path::Path;
 use std::str::FromStr;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::Encoding;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
 use super::file;
+use super::text::{NotText, decode_with};
 
 /// The magic bytes of common binary formats, with the error for each.
 const SIGNATURES: [(&[u8], NoDocument); 3] = [
@@ -26,9 +27,6 @@ const CODE_PAGES: [(&str, &str); 5] = [
     ("cp949", "euc-kr"),
     ("cp950", "big5"),
 ];
-
-/// The delimiter of a Markdown code block.
-const FENCE: &str = "```";
 
 /// An encoding, by one of its names in the WHATWG Encoding Standard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +59,9 @@ pub enum NoDocument {
         /// The first invalid line, counted from 1.
         line: usize,
     },
-    /// The content is not valid in the encoding that was detected or specified.
-    #[error("is not valid {encoding} text: it is damaged, or in another encoding")]
-    Damaged {
-        /// The name of that encoding.
-        encoding: &'static str,
-    },
+    /// Any other problem with the encoding.
+    #[error(transparent)]
+    Text(NotText),
     /// A spreadsheet workbook or a ZIP archive.
     #[error("is a workbook (.xlsx, .xls, .ods) or an archive, not a text file: save the sheet as CSV")]
     Workbook,
@@ -101,56 +96,21 @@ pub fn read_stream(
 /// # Errors
 /// [`NoDocument`].
 pub fn decode(
-    mut bytes: Zeroizing<Vec<u8>>,
+    bytes: Zeroizing<Vec<u8>>,
     given: Option<TextEncoding>,
 ) -> Result<Zeroizing<String>, NoDocument> {
     if let Some((_, kind)) = SIGNATURES.iter().find(|(signature, _)| bytes.starts_with(signature)) {
         return Err(*kind);
     }
-    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or_else(|| (encoding_of(&bytes, given), 0));
-    bytes.drain(..mark);
-    let mut text = Zeroizing::new(if encoding == UTF_8 {
-        // Without a copy: a file may have hundreds of megabytes.
-        String::from_utf8(std::mem::take(&mut *bytes)).map_err(|error| {
-            let valid = error.utf8_error().valid_up_to();
-            let bytes = Zeroizing::new(error.into_bytes());
-            NoDocument::NotUtf8 { line: bytes[..valid].split(|byte| *byte == b'\n').count() }
-        })?
-    } else {
-        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes);
-        text.ok_or(NoDocument::Damaged { encoding: encoding.name() })?.into_owned()
-    });
+    let mut text = decode_with(bytes, given.map(|it| it.0)).map_err(|error| match error {
+        NotText::NotUtf8 { line } => NoDocument::NotUtf8 { line },
+        error => NoDocument::Text(error),
+    })?;
     // Spreadsheets on a Mac may end lines with CR alone.
     if !text.contains('\n') && text.contains('\r') {
         text = Zeroizing::new(text.replace('\r', "\n"));
     }
-    remove_fence(&mut text);
     Ok(text)
-}
-
-/// The encoding of a text without a byte-order mark.
-fn encoding_of(bytes: &[u8], given: Option<TextEncoding>) -> &'static Encoding {
-    const ESCAPE: u8 = 0x1b;
-    // UTF-16 and ISO-2022-JP can also be valid UTF-8, but then they contain NUL or ESC bytes.
-    let has_controls = || bytes.contains(&0) || bytes.contains(&ESCAPE);
-    match (bytes, given) {
-        (_, Some(TextEncoding(given))) if !given.is_ascii_compatible() && has_controls() => given,
-        ([1..=0x7f, 0, ..], _) => UTF_16LE,
-        ([0, 1..=0x7f, ..], _) => UTF_16BE,
-        (_, Some(TextEncoding(given))) if std::str::from_utf8(bytes).is_err() => given,
-        _ => UTF_8,
-    }
-}
-
-/// Removes a surrounding Markdown code fence, and preserves line numbers.
-fn remove_fence(text: &mut String) {
-    let Some(inner) = text.trim().strip_prefix(FENCE).and_then(|rest| rest.strip_suffix(FENCE)) else {
-        return;
-    };
-    let Some(language_bytes) = inner.find('\n') else { return };
-    let (start, end) = (text.len() - text.trim_start().len(), text.trim_end().len());
-    text.truncate(end - FENCE.len());
-    text.replace_range(start..start + FENCE.len() + language_bytes, "");
 }
 
 #[cfg(test)]
@@ -169,11 +129,13 @@ mod tests {
         assert_eq!(decoded(b"\x95\x5c", Some("CP932")).unwrap(), "表");
         assert_eq!(decoded(b"\x1c\x04\n\0", Some("utf-16le")).unwrap(), "М\n");
         for encoding in [None, Some("windows-1251"), Some("utf-16le")] {
-            for bytes in
-                ["a,ж".as_bytes(), "\u{feff}a,ж".as_bytes(), b"a\0,\0\x36\x04", b"\xfe\xff\0a\0,\x04\x36"]
-            {
+            for bytes in ["a,ж".as_bytes(), "\u{feff}a,ж".as_bytes(), b"\xfe\xff\0a\0,\x04\x36"] {
                 assert_eq!(decoded(bytes, encoding).unwrap(), "a,ж", "{bytes:?} {encoding:?}");
             }
+        }
+        assert_eq!(decoded(b"a\0,\0\x36\x04", Some("utf-16le")).unwrap(), "a,ж");
+        for encoding in [None, Some("windows-1251")] {
+            assert_eq!(decoded(b"a\0,\0\x36\x04", encoding), Err(NoDocument::Text(NotText::NulByte)));
         }
         assert_eq!("ansi".parse::<TextEncoding>(), Err(UnknownEncoding));
     }
@@ -181,18 +143,20 @@ mod tests {
     #[test]
     fn binary_formats_are_named_in_the_error() {
         assert_eq!(decoded(b"name\r\na\r\ncaf\xe9\r\n", None), Err(NoDocument::NotUtf8 { line: 3 }));
-        assert_eq!(decoded(b"a\x81", Some("shift_jis")), Err(NoDocument::Damaged { encoding: "Shift_JIS" }));
-        assert_eq!(decoded(b"\xff\xfea\0b", None), Err(NoDocument::Damaged { encoding: "UTF-16LE" }));
+        assert_eq!(
+            decoded(b"a\x81", Some("shift_jis")),
+            Err(NoDocument::Text(NotText::Damaged { encoding: "Shift_JIS" }))
+        );
+        assert_eq!(
+            decoded(b"\xff\xfea\0b", None),
+            Err(NoDocument::Text(NotText::Damaged { encoding: "UTF-16LE" }))
+        );
         assert_eq!(decoded(b"PK\x03\x04\x14\0", Some("cp1252")), Err(NoDocument::Workbook));
     }
 
     #[test]
-    fn line_ends_and_fences_keep_the_numbers_of_lines() {
+    fn line_ends_keep_the_numbers_of_lines() {
         assert_eq!(decoded(b"a\rb\r", None).unwrap(), "a\nb\n");
-        assert_eq!(decoded(b"\n```yaml\r\na: 1\r\n```\r\n", None).unwrap(), "\n\na: 1\r\n");
-        for text in ["```", "``````", "```\na"] {
-            assert_eq!(decoded(text.as_bytes(), None).unwrap(), text);
-        }
     }
 
     #[test]

@@ -167,7 +167,7 @@ mod tests {
     fn a_certificate_is_read_in_every_form() {
         let (pem, der, key, _) = made();
         let pem = pem.replace("\r\n", "\n");
-        let utf_16: Vec<u8> = pem.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf_16: Vec<u8> = format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let on_one_line = pem.replace('\n', "\\n");
         for content in
             [pem.as_bytes(), &der, &utf_16, on_one_line.as_bytes(), format!("\u{feff}{pem}").as_bytes()]

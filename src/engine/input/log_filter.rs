@@ -1,75 +1,38 @@
-//! Normalizes log filters, accepting the level names of other programs.
-//!
-//! `tracing` treats an unknown level as a module name, and then logs nothing else, not even errors.
+//! Checks log filters. `tracing` treats an unknown level as a module name, and then logs nothing else, not even errors.
 
-use strsim::damerau_levenshtein;
+use thiserror::Error;
 
-/// The accepted level names, each with its `tracing` equivalent.
-const LEVELS: [(&str, &str); 26] = [
-    ("off", "off"),
-    ("error", "error"),
-    ("warn", "warn"),
-    ("info", "info"),
-    ("debug", "debug"),
-    ("trace", "trace"),
-    ("none", "off"),
-    ("quiet", "off"),
-    ("silent", "off"),
-    ("emerg", "error"),
-    ("emergency", "error"),
-    ("alert", "error"),
-    ("crit", "error"),
-    ("critical", "error"),
-    ("fatal", "error"),
-    ("panic", "error"),
-    ("severe", "error"),
-    ("err", "error"),
-    ("errors", "error"),
-    ("warning", "warn"),
-    ("warnings", "warn"),
-    ("notice", "info"),
-    ("information", "info"),
-    ("verbose", "debug"),
-    ("fine", "debug"),
-    ("all", "trace"),
-];
+const LEVELS: [&str; 12] = ["off", "error", "warn", "info", "debug", "trace", "0", "1", "2", "3", "4", "5"];
 
-/// A normalized filter.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NormalizedFilter {
-    /// The filter with `tracing` level names.
-    pub filter: String,
-    /// The first misspelled level, and the level that it was corrected to.
-    pub misspelled: Option<(String, &'static str)>,
-}
+/// A word that stands where a level is expected.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0:?} is not a log level; use off, error, warn, info, debug or trace")]
+pub struct UnknownLevel(String);
 
-/// Normalizes the level names in a filter such as `info` or `warning,rookery::api=verbose`.
-pub fn understand(filter: &str) -> NormalizedFilter {
-    let mut misspelled = None;
-    let directives = filter.split(',').map(|directive| {
-        let (target, word) = match directive.rsplit_once('=') {
-            Some((target, word)) if !word.contains([']', '}', '"']) => (Some(target.trim()), word.trim()),
-            Some(_) => return directive.to_owned(),
-            None => (None, directive.trim()),
-        };
-        let lower = word.to_ascii_lowercase();
-        let known = LEVELS.iter().find(|(name, _)| *name == lower);
-        let near =
-            || LEVELS.iter().find(|(name, _)| name.len() > 2 && damerau_levenshtein(name, &lower) == 1);
-        let level = match known {
+/// Removes the spaces around the directives of a filter such as `info, rookery::api=debug`.
+///
+/// # Errors
+/// [`UnknownLevel`]. A word on its own passes for another library's name only if the filter has a default level.
+pub fn normalize(filter: &str) -> Result<String, UnknownLevel> {
+    let is_level = |word: &str| LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
+    let directives: Vec<&str> = filter.split(',').map(str::trim).collect();
+    let has_default = directives.iter().any(|directive| is_level(directive));
+    for directive in &directives {
+        let word = match directive.rsplit_once('=') {
             Some((_, level)) => level,
-            None => match near() {
-                Some((_, level)) => {
-                    misspelled.get_or_insert_with(|| (word.to_owned(), *level));
-                    level
-                }
-                None => return directive.to_owned(),
-            },
+            None if has_default || directive.starts_with("rookery") => continue,
+            None => directive,
         };
-        target.map_or_else(|| (*level).to_owned(), |target| format!("{target}={level}"))
-    });
-    let filter = directives.collect::<Vec<_>>().join(",");
-    NormalizedFilter { filter, misspelled }
+        // Anything but a word is a module path or a span filter, which `tracing` checks.
+        if !word.is_empty()
+            && word.chars().all(char::is_alphabetic)
+            && !is_level(word)
+            && !filter.contains('[')
+        {
+            return Err(UnknownLevel(word.to_owned()));
+        }
+    }
+    Ok(directives.join(","))
 }
 
 #[cfg(test)]
@@ -77,39 +40,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_of_other_programs_are_understood_and_the_rest_stays() {
-        for (given, expected) in [
-            ("warning", "warn"),
-            ("WARNING, rookery::api=verbose", "warn,rookery::api=debug"),
-            ("fatal", "error"),
-            ("info", "info"),
-            // Names of modules.
-            ("hyper", "hyper"),
-            ("tracing,info", "tracing,info"),
-            (
-                "info,openraft=error,openraft::replication=off",
-                "info,openraft=error,openraft::replication=off",
-            ),
-            ("rookery[connect{client=\"a,b\"}]=debug", "rookery[connect{client=\"a,b\"}]=debug"),
-            ("", ""),
-        ] {
-            assert_eq!(
-                understand(given),
-                NormalizedFilter { filter: expected.into(), misspelled: None },
-                "{given}"
-            );
+    fn filters_of_tracing_are_accepted() {
+        let span = "rookery[connect{client=\"a,b,c\"}]=debug";
+        for filter in ["INFO", "4", "rookery", "hyper,info", "openraft::replication", "fjall=off", span, ""] {
+            assert_eq!(normalize(filter).as_deref(), Ok(filter));
         }
+        assert_eq!(normalize("warn, rookery::api=debug ").as_deref(), Ok("warn,rookery::api=debug"));
     }
 
     #[test]
-    fn a_typo_is_noticed() {
-        for (given, expected, word, level) in [
-            ("inof", "info", "inof", "info"),
-            ("rookery=debgu,warn", "rookery=debug,warn", "debgu", "debug"),
-            ("wraning", "warn", "wraning", "warn"),
-        ] {
-            let misspelled = Some((word.to_owned(), level));
-            assert_eq!(understand(given), NormalizedFilter { filter: expected.into(), misspelled });
+    fn a_wrong_level_cannot_silence_the_log() {
+        for (filter, word) in [("inof", "inof"), ("warning,rookery=debug", "warning"), ("info,a=all", "all")]
+        {
+            assert_eq!(normalize(filter), Err(UnknownLevel(word.to_owned())));
         }
     }
 }

@@ -3,7 +3,7 @@
 //! [`file`] reads files. [`text`] decodes short values such as secrets, and [`document`] decodes longer files in any
 //! encoding. [`pem`] extracts certificates from surrounding text, and [`key`] handles certificate and key file formats.
 //! [`crl`] extracts revocation lists.
-//! [`host`] and [`log_filter`] normalize host names and log levels. [`table`] parses CSV files of devices.
+//! [`host`] and [`log_filter`] normalize host names and log filters. [`table`] parses CSV files of devices.
 //!
 //! Errors name the unsupported format and the fix. They never quote the content, which may contain a secret.
 

@@ -14,6 +14,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use crate::domain::connection_event::Cause;
+use crate::domain::plain_text::prefix;
 
 /// At most this many clients are remembered; the one with the oldest last attempt is dropped first.
 pub const CLIENTS_MAX: usize = 1000;
@@ -67,7 +68,14 @@ impl<'a> Attempt<'a> {
     /// The key under which attempts are merged into one entry.
     fn key(&self, hasher: &RandomState) -> u64 {
         let Self { address, login, certificate, folder, cause, anonymous_obstacle, .. } = *self;
-        hasher.hash_one((address, shortened(login), certificate, folder, cause, anonymous_obstacle))
+        hasher.hash_one((
+            address,
+            prefix(login, TEXT_CHARACTERS_MAX),
+            certificate,
+            folder,
+            cause,
+            anonymous_obstacle,
+        ))
     }
 }
 
@@ -113,7 +121,7 @@ impl RefusedClients {
             client.last_at = now;
             client.attempts += 1;
             client.client_id.clear();
-            client.client_id.push_str(shortened(attempt.client_id));
+            client.client_id.push_str(prefix(attempt.client_id, TEXT_CHARACTERS_MAX));
         } else {
             if self.clients.len() >= CLIENTS_MAX
                 && let Some((_, oldest)) = self.turns.pop_first()
@@ -122,8 +130,8 @@ impl RefusedClients {
             }
             let client = RefusedClient {
                 address: attempt.address,
-                login: shortened(attempt.login).to_owned(),
-                client_id: shortened(attempt.client_id).to_owned(),
+                login: prefix(attempt.login, TEXT_CHARACTERS_MAX).to_owned(),
+                client_id: prefix(attempt.client_id, TEXT_CHARACTERS_MAX).to_owned(),
                 certificate: attempt.certificate.into(),
                 entity: attempt.entity.to_owned(),
                 folder: attempt.folder.to_owned(),
@@ -142,10 +150,6 @@ impl RefusedClients {
         let clients = self.turns.values().rev().filter_map(|key| self.clients.get(key));
         clients.map(|(_, client)| client).filter(|client| select(client)).take(count).cloned().collect()
     }
-}
-
-fn shortened(text: &str) -> &str {
-    text.char_indices().nth(TEXT_CHARACTERS_MAX).map_or(text, |(end, _)| &text[..end])
 }
 
 static REFUSED: LazyLock<(RandomState, Mutex<RefusedClients>)> = LazyLock::new(Default::default);

@@ -4,7 +4,7 @@ use std::path::{Path as FilePath, PathBuf};
 
 use pb::certificate::Certificate;
 use rookery_engine::domain::credential::{Fingerprint, check_password};
-use rookery_engine::domain::id;
+use rookery_engine::domain::{hex, id};
 use rookery_engine::input::{file, pem};
 use rookery_engine::verify::certificate::parse_pinned;
 use rookery_engine::verify::generate;
@@ -106,7 +106,7 @@ fn certificate(
     let text = Zeroizing::new(node.into_text(&path, errors)?);
     if key == "sha256" {
         let digits: String = text.chars().filter(|digit| *digit != ':').collect();
-        let Some(digest) = digest(&digits) else {
+        let Some(digest) = hex::decode_any(&digits).filter(|bytes| bytes.len() == 32) else {
             errors.add_value(location, &path, "must be 64 hex digits", &text);
             return None;
         };
@@ -137,16 +137,6 @@ fn certificate(
     }
     let certificate = Some(Certificate::Pem(text.into_owned()));
     Some(pb::Certificate { certificate, fingerprint: String::new() })
-}
-
-fn digest(digits: &str) -> Option<Vec<u8>> {
-    let (pairs, rest) = digits.as_bytes().as_chunks::<2>();
-    let byte = |pair: &[u8; 2]| {
-        let digit = |digit: u8| char::from(digit).to_digit(16);
-        u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok()
-    };
-    let bytes: Vec<u8> = pairs.iter().map(byte).collect::<Option<_>>()?;
-    (bytes.len() == 32 && rest.is_empty()).then_some(bytes)
 }
 
 /// Parses a `passwords` map. Returns the API messages, and references to the passwords that have no hash yet.

@@ -3,6 +3,7 @@
 //! The forms are those of EMQX. A SHA-2 hash is hexadecimal, and its salt is the text of the cell, even if that looks
 //! hexadecimal too. A bcrypt hash contains its salt.
 
+use rookery_engine::domain::hex;
 use rookery_engine::input::table::{DeviceTable, Field};
 use rookery_engine::verify::stored::{StoredHash, StoredHashError, is_bcrypt};
 use rookery_engine::verify::wrapped::{
@@ -90,7 +91,7 @@ impl HashColumn {
             Self::Bcrypt => Ok(StoredHash::parse(text).map(|_| HashCell::Slow(text.to_owned()))?),
             Self::OneRound(algorithm, position) => {
                 let digits = 2 * algorithm.output_bytes();
-                let digest = decode_hexadecimal(text).filter(|_| text.len() == digits).ok_or_else(|| {
+                let digest = hex::decode_any(text).filter(|_| text.len() == digits).ok_or_else(|| {
                     let (algorithm, characters) = (algorithm.as_str(), text.chars().count());
                     HashCellError::NotHexadecimal { algorithm, digits, characters }
                 })?;
@@ -105,14 +106,9 @@ impl HashColumn {
 
 /// Whether `--hash-algorithm` could import a hash that is skipped without the flag.
 pub(super) fn needs_algorithm(text: &str) -> bool {
-    is_bcrypt(text) || [64, 128].contains(&text.len()) && decode_hexadecimal(text).is_some()
+    is_bcrypt(text) || [64, 128].contains(&text.len()) && hex::decode_any(text).is_some()
 }
 
 fn has_values(table: &DeviceTable<'_>, field: &Field) -> bool {
     table.columns.iter().any(|column| column.fields.contains(field) && column.first_line.is_some())
-}
-
-fn decode_hexadecimal(text: &str) -> Option<Vec<u8>> {
-    let half = |digit: &u8| char::from(*digit).to_digit(16);
-    text.as_bytes().chunks(2).map(|pair| Some((half(&pair[0])? << 4 | half(pair.get(1)?)?) as u8)).collect()
 }
