@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use rookery_egress::error::InvalidKey;
 use rookery_egress::secrets::Secrets;
+use rookery_egress::settings::headers;
 use rookery_egress::settings::resource::{check_name, check_size, differences};
 use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
@@ -65,9 +66,12 @@ pub(crate) async fn plan(
     let WantedOutput { space, name, mut keys, is_administrator } = wanted;
     check_name(&name)?;
     check_size("output", &keys)?;
-    let given = take_secrets(&mut keys)?;
     let before = catalog.require_output(&space, &name).ok();
     let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
+    if let Some(http) = keys.get_mut("http") {
+        headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
+    }
+    let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
     let bytes_max = catalog.limits().output_queue_bytes_max;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_egress::settings::headers;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::identity::{HttpAuthenticator, Issuer};
 use rookery_engine::verify::jwks::KeySet;
@@ -59,6 +60,13 @@ pub fn issuer_to_pb(issuer: &Arc<Issuer>, catalog: &Catalog) -> pb::Issuer {
 /// Converts an authenticator for a fleet file.
 pub fn authenticator_settings(authenticator: &Arc<HttpAuthenticator>) -> pb::Authenticator {
     let settings = IdentityResource::Authenticator(Arc::clone(authenticator)).to_json();
+    pb::Authenticator { name: authenticator.name.to_string(), ..keys::from_json(&settings.to_string()) }
+}
+
+/// As [`authenticator_settings`], for a file that must not contain credentials.
+pub fn authenticator_without_header_values(authenticator: &Arc<HttpAuthenticator>) -> pb::Authenticator {
+    let mut settings = IdentityResource::Authenticator(Arc::clone(authenticator)).to_json();
+    headers::hide_values(&mut settings);
     pb::Authenticator { name: authenticator.name.to_string(), ..keys::from_json(&settings.to_string()) }
 }
 

@@ -1,5 +1,6 @@
 //! Converts outputs. Their settings are protobuf fields in the API, and JSON with the same names in the catalog.
 
+use rookery_egress::settings::headers;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_outputs::dead_letters::cause_of;
@@ -21,6 +22,13 @@ pub fn keys_of(output: pb::Output) -> Result<Json, FieldViolation> {
 /// Converts an output's name and settings. Ignores unknown settings from later releases.
 pub fn keys_to_pb(output: &Output) -> pb::Output {
     pb::Output { name: output.name.to_string(), ..keys::from_json(&output.definition) }
+}
+
+/// As [`keys_to_pb`], for a caller who must not see credentials.
+pub fn keys_without_header_values(output: &Output) -> pb::Output {
+    let mut settings: Json = serde_json::from_str(&output.definition).unwrap_or_default();
+    settings.get_mut("http").into_iter().for_each(headers::hide_values);
+    pb::Output { name: output.name.to_string(), ..keys::from_json(&settings.to_string()) }
 }
 
 /// Converts a dead letter.

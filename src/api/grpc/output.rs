@@ -20,7 +20,7 @@ use rookery_proto::rookery::outputs::v1::{self as pb, output_service_server::Out
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept, limit, space_of};
-use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb};
+use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb, keys_without_header_values};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::names;
@@ -63,7 +63,7 @@ impl OutputApi {
         let catalog = self.backend.catalog.view();
         let shown = |output: &Arc<Output>| {
             let is_editor = allows(&call.caller.token, ApiAction::Change, &output.space, &catalog);
-            let keys = keys_to_pb(output);
+            let keys = if is_editor { keys_to_pb(output) } else { keys_without_header_values(output) };
             let topic_warnings = names::filter_warnings(&catalog, &output.space, &keys.topics);
             pb::Output {
                 space_id: output.space.as_str().to_owned(),

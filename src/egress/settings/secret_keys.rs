@@ -40,8 +40,13 @@ pub fn take_secrets_at(keys: &mut Json, paths: &[&str]) -> Result<GivenSecrets, 
     Ok(secrets)
 }
 
+/// Whether a requested value stands for the stored one.
+pub(super) fn keeps_stored_value(value: &Json) -> bool {
+    *value == json!({ "set": true }) || *value == json!({ "keep": true })
+}
+
 fn read(mut value: Json) -> Result<Option<Zeroizing<String>>, String> {
-    if value == json!({ "set": true }) || value == json!({ "keep": true }) {
+    if keeps_stored_value(&value) {
         return Ok(None);
     }
     let inner = value.as_object_mut().filter(|it| it.len() == 1).and_then(|it| it.remove("value"));

@@ -10,6 +10,7 @@ use rookery_egress::dial::TargetTls;
 use rookery_egress::error::{InvalidKey, SettingsError, require};
 use rookery_egress::secrets::Secrets;
 use rookery_egress::settings::connection::TlsKeys;
+use rookery_egress::settings::headers;
 use rookery_egress::settings::resource::{check_name, check_size, differences};
 use rookery_egress::settings::secret_keys::{GivenSecrets, merge_secrets, take_secrets_at};
 use rookery_egress::url::TargetUrl;
@@ -60,6 +61,7 @@ pub fn read(
     let WantedIdentity { kind, name, keys, preferred_spaces, .. } = wanted;
     check_name(name)?;
     check_size(kind.as_str(), keys)?;
+    headers::match_stored(keys, &kind.find(catalog, name).map(|it| it.to_json()).unwrap_or_default())?;
     let given = take_secrets_at(keys, &[CLIENT_SECRET, SHARED_SECRET, "tls.key", "proxy.password"])?;
     let spaces = SpaceResolver { catalog, preferred: preferred_spaces };
     let mut resource = match kind {

@@ -18,8 +18,10 @@ use crate::api::access::decision::denied;
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
 };
-use crate::api::convert::identity::{authenticator_settings, issuer_settings};
-use crate::api::convert::output::keys_to_pb;
+use crate::api::convert::identity::{
+    authenticator_settings, authenticator_without_header_values, issuer_settings,
+};
+use crate::api::convert::output::{keys_to_pb, keys_without_header_values};
 
 /// The number of devices per page.
 const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);
@@ -72,8 +74,11 @@ pub(super) fn objects(
     brokers.sort_by(|one, other| {
         (one.attributes.created_at, &one.id).cmp(&(other.attributes.created_at, &other.id))
     });
-    let identities =
-        if is_global_admin && request.folder_id.is_empty() { identities(&catalog) } else { Vec::new() };
+    let identities = if is_global_admin && request.folder_id.is_empty() {
+        identities(&catalog, request.without_passwords)
+    } else {
+        Vec::new()
+    };
     let export = ExportCursor {
         without_passwords: request.without_passwords,
         registries: registries.into(),
@@ -86,10 +91,11 @@ pub(super) fn objects(
         .chain(stream::iter(identities).map(Ok))
 }
 
-fn identities(catalog: &Catalog) -> Vec<pb::FleetObject> {
+fn identities(catalog: &Catalog, without_passwords: bool) -> Vec<pb::FleetObject> {
+    let settings =
+        if without_passwords { authenticator_without_header_values } else { authenticator_settings };
     let issuers = catalog.issuers().map(issuer_settings).map(pb::fleet_object::Object::Issuer);
-    let authenticators =
-        catalog.authenticators().map(authenticator_settings).map(pb::fleet_object::Object::Authenticator);
+    let authenticators = catalog.authenticators().map(settings).map(pb::fleet_object::Object::Authenticator);
     issuers.chain(authenticators).map(|object| pb::FleetObject { object: Some(object) }).collect()
 }
 
@@ -135,8 +141,9 @@ impl ExportCursor {
     }
 
     fn take_outputs(&mut self, space: &SpaceId) {
+        let settings = if self.without_passwords { keys_without_header_values } else { keys_to_pb };
         for output in self.catalog.outputs_of(space) {
-            let keys = keys_to_pb(output);
+            let keys = settings(output);
             self.ready.push_back(pb::FleetObject { object: Some(pb::fleet_object::Object::Output(keys)) });
         }
     }
