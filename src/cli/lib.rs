@@ -159,7 +159,7 @@ const FIRST_STEPS: &str = "\
 First steps (run serve and subscribe in separate terminals):
   rookery serve --data-dir ./data
   export ROOKERY_DATA_DIR=\"$PWD/data\"    # where commands find the token and the CA
-  rookery registry create plant-7 --id plant-7 --private-monitoring --generate-password
+  rookery registry create plant-7 --id plant-7 --generate-password
   rookery device create pump-1 --id pump-1 --registry plant-7 --generate-password
   rookery mqtt subscribe -u plant-7 -t '$devices/+/events/#'
   rookery mqtt publish -u pump-1 -t '$me/device/events' -m 21.5

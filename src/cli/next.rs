@@ -35,7 +35,7 @@ pub fn after_first_start(
         }
     }
     let next = match is_alone {
-        true => "rookery registry create plant-7 --id plant-7 --private-monitoring --generate-password",
+        true => "rookery registry create plant-7 --id plant-7 --generate-password",
         false => "rookery status",
     };
     format!("next, in another terminal:\n  export {settings}\n  {next}")

@@ -17,17 +17,17 @@ pub struct RegistrySettings {
     pub silent_after: Option<String>,
 }
 
-/// The value of a setting that is on.
+/// The value of a setting in the output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EnabledValue {
-    True,
+pub enum ShownValue {
+    Flag(bool),
     /// In fleet file syntax.
     Text(String),
 }
 
 impl RegistrySettings {
-    /// The settings that are on, in the order of the output.
-    pub fn enabled(&self) -> Vec<(SpaceSetting, EnabledValue)> {
+    /// The settings to print, in order. Flags are included even if they are off, because a new registry has them on.
+    pub fn shown(&self) -> Vec<(SpaceSetting, ShownValue)> {
         let Self {
             mailbox_s,
             reject_expired_certificates,
@@ -36,17 +36,17 @@ impl RegistrySettings {
             strict_topics,
             silent_after,
         } = self;
-        let flag = |value: Option<bool>| (value == Some(true)).then_some(EnabledValue::True);
+        let flag = |value: Option<bool>| value.map(ShownValue::Flag);
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
         let rows = [
-            (SpaceSetting::Mailbox, mailbox.map(EnabledValue::Text)),
+            (SpaceSetting::Mailbox, mailbox.map(ShownValue::Text)),
             (SpaceSetting::RejectExpiredCertificates, flag(*reject_expired_certificates)),
             (SpaceSetting::DisconnectExpiredCertificates, flag(*disconnect_expired_certificates)),
             (SpaceSetting::PrivateMonitoring, flag(*private_monitoring)),
             (SpaceSetting::StrictTopics, flag(*strict_topics)),
             (
                 SpaceSetting::SilentAfter,
-                silent_after.clone().filter(|text| text != NEVER).map(EnabledValue::Text),
+                silent_after.clone().filter(|text| text != NEVER).map(ShownValue::Text),
             ),
         ];
         rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()

@@ -1,7 +1,7 @@
 //! The source of an imported registry: what `rookery import` writes so that `rookery apply` can tell the devices, rules
 //! and passwords of one source from all others.
 
-use rookery_engine::domain::topic_settings::TopicSettings;
+use crate::registry_settings::RegistrySettings;
 
 /// The label with the name of the source that a device comes from.
 pub const SOURCE_LABEL: &str = "import-source";
@@ -28,8 +28,8 @@ pub struct ImportSource {
     pub name: String,
     /// The parts that the file lists in full. Additional items on the server are left over from an earlier import.
     pub complete: Vec<SourcePart>,
-    /// The topic settings that the registry gets if `apply` creates it. An existing registry keeps its own.
-    pub new_registry: TopicSettings,
+    /// The settings that the registry gets if `apply` creates it. An existing registry keeps its own.
+    pub new_registry: RegistrySettings,
 }
 
 /// A kind of data that a source may list in full.

@@ -13,6 +13,8 @@ pub enum TopicDenial<'a> {
     NotGranted,
     /// A user has asked for a shared subscription.
     SharedByUser,
+    /// The topic would be an allowed built-in topic with a leading `$`, which the registry's `strict_topics` requires.
+    MissingDollar,
     /// The rules have allowed the subscription since it was rejected.
     Lifted,
 }
@@ -38,6 +40,16 @@ impl TopicDenial<'_> {
             }
             (Self::SharedByUser, Language::English) => "Users cannot join shared subscriptions.".to_owned(),
             (Self::SharedByUser, Language::Russian) => "Пользователям недоступны общие подписки.".to_owned(),
+            (Self::MissingDollar, Language::English) => {
+                "Built-in topics start with $. If the firmware omits it, run `rookery registry update NAME \
+                 --strict-topics=false`. A custom topic of this name needs a topic rule."
+                    .to_owned()
+            }
+            (Self::MissingDollar, Language::Russian) => {
+                "Встроенные топики начинаются с $. Если прошивка его не пишет, выполните `rookery registry update NAME \
+                 --strict-topics=false`. Для пользовательского топика с таким именем нужно правило."
+                    .to_owned()
+            }
             (Self::Lifted, Language::English) => "The filter is now allowed. Make the client subscribe again.".to_owned(),
             (Self::Lifted, Language::Russian) => "Теперь этот фильтр разрешён. Клиент должен подписаться заново.".to_owned(),
         }

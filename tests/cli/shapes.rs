@@ -29,9 +29,11 @@ fn single_objects_are_yaml_with_the_fields_in_order() {
     let names = [(id(&registry), "<registry>"), (folder.id.clone(), "<folder>")];
     let names = names.each_ref().map(|(id, name)| (id.as_str(), *name));
     assert_eq!(normalised(&output, &names), expected);
-    // `--format yaml` is the same for a single object.
+    // `--format yaml` is the same for a single object, and `get` adds the settings.
     let yaml = folder.run(&["registry", "get", "plant", "--format", "yaml"]);
-    assert_eq!(normalised(&yaml, &names), expected);
+    let settings = "reject_expired_certificates: true\ndisconnect_expired_certificates: true\nprivate_monitoring: \
+                    true\nstrict_topics: true\n";
+    assert_eq!(normalised(&yaml, &names), format!("{expected}{settings}"));
 }
 
 #[test]

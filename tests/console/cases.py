@@ -61,7 +61,9 @@ def first_message():
         browser.press("Create device")
         browser.says("Waiting for the first message from pump-1")
         [registry] = call("GET", "/iot-devices/v1/registries?folderId=default")["registries"]
-        assert call("GET", f"/rookery/v1/spaces/{registry['id']}/settings")["privateMonitoring"]
+        settings = call("GET", f"/rookery/v1/spaces/{registry['id']}/settings")
+        for name in ("privateMonitoring", "strictTopics", "rejectExpiredCertificates", "disconnectExpiredCertificates"):
+            assert settings[name], settings
         command = browser.wait(lambda: browser.visible(".command code"), "command")[0].text
         # It failed as pasted, for lack of the CA.
         with tempfile.TemporaryDirectory() as folder:

@@ -401,6 +401,9 @@ def certificate_rules_and_warnings():
 
         browser.open(f"registries/{registry}")
         browser.named("input", "Reject clients with an expired certificate", lambda box: box.click())
+        browser.wait(lambda: not browser.visible("input[name=disconnectExpiredCertificates]:checked"), "both are off")
+        assert not call("GET", f"/rookery/v1/spaces/{registry}/settings")["rejectExpiredCertificates"]
+        browser.named("input", "Reject clients with an expired certificate", lambda box: box.click())
         submit(browser, "Reject")
         closed(browser)
         assert call("GET", f"/rookery/v1/spaces/{registry}/settings")["rejectExpiredCertificates"]
@@ -412,7 +415,7 @@ def certificate_rules_and_warnings():
         submit(browser, "Change")
         closed(browser)
         settings = call("GET", f"/rookery/v1/spaces/{registry}/settings")
-        assert settings["strictTopics"] and not settings["privateMonitoring"], settings
+        assert settings["privateMonitoring"] and not settings["strictTopics"], settings
         browser.press("Edit thresholds")
         browser.write("Silent after", "5s")
         submit(browser, "Save")

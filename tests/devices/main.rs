@@ -295,6 +295,16 @@ cases!(revocation {
 
 cases!(revocation_tools { openssl, easy_rsa, cfssl, a_strict_ca_admits_what_mosquitto_admits });
 
+cases!(defaults {
+    new_omitted_stated_and_exported,
+    the_same_while_format_10_is_held,
+    rules_are_checked_with_the_resulting_setting,
+    why_names_a_missing_dollar,
+    stored_in_format_10,
+    rolling_upgrade_from_the_previous_release,
+    header_values_are_hidden,
+});
+
 cases!(certificate_checks {
     a_rejected_certificate_replaces_nothing,
     warnings_about_the_ca,

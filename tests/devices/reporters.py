@@ -97,7 +97,7 @@ def until_event(listener, device, kind):
 class WatchedFleet(Fleet):
     def __init__(self, stage, silent_after, node=None):
         super().__init__(stage, node or Node(stage, settings=SETTINGS).up())
-        self.change(silent_after=silent_after, private_monitoring=True)
+        self.change(silent_after=silent_after)
 
     def restore(self, age_s=0):
         super().restore(age_s, SETTINGS)

@@ -2,7 +2,6 @@
 
 use rookery_harness::client::{Client, Outcome};
 use rookery_harness::packet::Connect;
-use rookery_harness::paths::repository;
 use rookery_harness::runtime::run;
 use rookery_harness::tls::TlsOptions;
 
@@ -127,26 +126,4 @@ fn each_recipe_connects_its_systems() {
             }
         });
     }
-}
-
-/// Most recipes created registries in which every device could read the others' IDs and addresses.
-#[test]
-fn every_registry_in_the_manual_is_private() {
-    let root = repository();
-    let topics = std::fs::read_dir(root.join("docs")).expect("the manual is there").flatten();
-    let pages = topics.filter_map(|topic| std::fs::read_dir(topic.path()).ok()).flatten().flatten();
-    let mut recipes = 0;
-    for path in pages.map(|page| page.path()).chain([root.join("README.md")]) {
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let files = text.split("\nregistries:\n").skip(1).filter_map(|rest| rest.split("```").next());
-        // The CLI reference also has a usage line.
-        let commands = text.lines().filter(|line| line.contains(" registry create ") && !line.contains('['));
-        for recipe in files.chain(commands) {
-            let is_private =
-                recipe.contains("private_monitoring: true") || recipe.contains("--private-monitoring");
-            assert!(is_private, "{}: {recipe}", path.display());
-            recipes += 1;
-        }
-    }
-    assert!(recipes > 10, "only {recipes} recipes were found");
 }

@@ -11,6 +11,8 @@ use crate::{PASSWORD, Site};
 const FLEET: &str = "registries:
   - name: plant
     id: plant
+    private_monitoring: false
+    strict_topics: false
     passwords: {main: {file: password}}
     rules: [{publish: ['#'], subscribe: ['#']}]
     devices:
@@ -138,7 +140,7 @@ fn the_settings_are_exported_and_survive_a_restart_and_rules_depend_on_them() {
     site.write("off.yaml", "registries: [{id: plant, strict_topics: false, rules: []}]\n");
     site.must("apply -f off.yaml");
     let registry = site.json(&["registry", "get", "plant"]);
-    assert!(registry["private_monitoring"] == true && registry.get("strict_topics").is_none(), "{registry}");
+    assert!(registry["private_monitoring"] == true && registry["strict_topics"] == false, "{registry}");
 
     site.must("registry create new --private-monitoring");
     assert_eq!(site.json(&["registry", "get", "new"])["private_monitoring"], true);

@@ -38,6 +38,7 @@ certificates_authenticate! {
 /// Registers the certificate for D1 and publishes with it over TLS 1.2, over TLS 1.3 and without a server name.
 async fn authenticates(certificate: &Certificate) {
     let fixture = fixture().await;
+    fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
     let device = fixture.entity(Role::D1);
     let fingerprint = fixture.api.add_certificate(device, &certificate.pem).await.expect("it is registered");
     assert_eq!(fingerprint, certificate.fingerprint(), "U-A5");

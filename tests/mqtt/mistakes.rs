@@ -128,6 +128,7 @@ fn only_the_newest_session_of_a_shared_login_has_a_will() {
 fn topics_below_a_device_are_free_unless_a_kind_follows() {
     run(async {
         let fixture = fixture().await;
+        fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
         let rules = [Rule::new(&["devices/{id}/#"], &["devices/{id}/set"])];
         fixture.api.set_rules(fixture.entity(Role::R), &rules).await.expect("the rules are set");
         let mut back_end = fixture.subscriber(Role::R, "devices/#").await;

@@ -31,6 +31,7 @@ async fn report_with(watcher: &mut Client, fixture: &Fixture<'_>, field: &str) -
 fn subscribing_brings_the_current_report_once() {
     run(async {
         let fixture = fixture().await;
+        fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
         let mut first = fixture.subscriber(Role::R, "$monitoring/{D1}/json").await;
         let device = fixture.connect(Role::D1).await;
         let told = report_with(&mut first, &fixture, "last_auth_time").await;
@@ -52,6 +53,7 @@ fn subscribing_brings_the_current_report_once() {
 fn every_access_is_reported() {
     run(async {
         let fixture = fixture().await;
+        fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
         let mut watcher = fixture.subscriber(Role::D2, "$monitoring/{D1}/json").await;
         let mut device = fixture.connect(Role::D1).await;
         let connected = report_with(&mut watcher, &fixture, "last_auth_time").await;

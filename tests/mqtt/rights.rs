@@ -65,6 +65,7 @@ fn devices_use_what_the_rules_give_them_and_the_registry_uses_all() {
 fn a_device_reaches_nothing_of_another_by_any_name() {
     run(async {
         let fixture = pumps(&[own_names()]).await;
+        fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
         let mut second = fixture.subscriber(Role::D2, "do/pump-2/#").await;
         let mut first = fixture.connect(Role::D1).await;
         for (filter, code) in [

@@ -48,9 +48,11 @@ async fn subscribe_a_service(fixture: &Fixture<'_>) {
     client.disconnect().await;
 }
 
-/// New entities on another node; their clients speak the version of this run.
+/// New entities on another node; their clients speak the version of this run. The cases describe Yandex IoT Core, so
+/// the registry under test has its settings.
 pub async fn fixture_on(node: &Node) -> Fixture<'_> {
     let mut fixture = Fixture::create(node).await;
+    fixture.api.behave_as_yandex(fixture.entity(Role::R)).await;
     fixture.speaks_5 = crate::SPEAKS_5;
     fixture
 }

@@ -568,9 +568,9 @@ pub struct AddAuthorityRequest {
     #[prost(bool, tag = "122")]
     pub renew_registered: bool,
     /// Whether to provision only certificates that are meant for TLS clients, and only while the CA certificate is valid.
-    /// Registered certificates are not checked.
-    #[prost(bool, tag = "123")]
-    pub strict: bool,
+    /// Registered certificates are not checked. True if absent.
+    #[prost(bool, optional, tag = "123")]
+    pub strict: ::core::option::Option<bool>,
     /// CRLs to store with the CA, as in `RevokeCertificatesRequest`. If they are rejected, the CA is not added.
     #[prost(bytes = "bytes", tag = "124")]
     pub crl: ::prost::bytes::Bytes,

@@ -529,20 +529,20 @@ pub struct Settings {
     /// many seconds. 0, the default, disables the mailbox. At most 30 days.
     #[prost(uint32, optional, tag = "6")]
     pub mailbox_s: ::core::option::Option<u32>,
-    /// Registries only. Whether to reject a CONNECT with an expired certificate. Off by default. Open connections are not
-    /// affected.
+    /// Registries only. Whether to reject a CONNECT with an expired certificate. On in new registries. Open connections are
+    /// not affected. Turning it off also turns off `disconnect_expired_certificates`.
     #[prost(bool, optional, tag = "120")]
     pub reject_expired_certificates: ::core::option::Option<bool>,
-    /// Registries only. Whether to close a connection when its client certificate expires. Off by default. Applies to
-    /// clients that connect after the change. Needs `reject_expired_certificates`.
+    /// Registries only. Whether to close a connection when its client certificate expires. On in new registries. Applies
+    /// to clients that connect after the change. Needs `reject_expired_certificates`.
     #[prost(bool, optional, tag = "121")]
     pub disconnect_expired_certificates: ::core::option::Option<bool>,
     /// Registries only. Whether a device can read only its own `$monitoring` topic, rather than those of all devices in
-    /// the registry. Off by default. A change also applies to open subscriptions.
+    /// the registry. On in new registries. A change also applies to open subscriptions.
     #[prost(bool, optional, tag = "250")]
     pub private_monitoring: ::core::option::Option<bool>,
     /// Registries only. Whether only topics that start with `$` are built-in topics, so that `devices/ID/events` and
-    /// `registries/…` are custom topics. Off by default. A change also applies to open subscriptions.
+    /// `registries/…` are custom topics. On in new registries. A change also applies to open subscriptions.
     #[prost(bool, optional, tag = "251")]
     pub strict_topics: ::core::option::Option<bool>,
     /// Registries only. How long a device may publish nothing before it counts as silent: up to 16 comma-separated entries
@@ -1049,7 +1049,7 @@ pub struct Registry {
     pub disconnect_expired_certificates: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "250")]
     pub private_monitoring: ::core::option::Option<bool>,
-    /// Must be true if `rules` has a pattern that would otherwise name built-in topics, such as `devices/{id}/events`.
+    /// Must not be off if `rules` has a pattern that would then name built-in topics, such as `devices/{id}/events`.
     #[prost(bool, optional, tag = "251")]
     pub strict_topics: ::core::option::Option<bool>,
     /// As in `Settings`. An export omits it while it is `never`.
@@ -1107,7 +1107,7 @@ pub mod authority_list {
         /// If absent, a stored CA with the same key keeps its setting.
         #[prost(bool, optional, tag = "122")]
         pub renew_registered: ::core::option::Option<bool>,
-        /// If absent, a stored CA with the same key keeps its setting.
+        /// If absent, a stored CA with the same key keeps its setting, and a new CA is strict.
         #[prost(bool, optional, tag = "123")]
         pub strict: ::core::option::Option<bool>,
     }

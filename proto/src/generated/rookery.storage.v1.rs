@@ -1350,7 +1350,7 @@ pub struct Authority {
     /// From format 7 on. In a put, absent keeps the stored setting and false turns it off. A stored CA never has false.
     #[prost(bool, optional, tag = "122")]
     pub renew_registered: ::core::option::Option<bool>,
-    /// From format 10 on. Absent and false have the same meaning as in `renew_registered`.
+    /// From format 10 on. In a put, absent keeps the stored setting. Before format 11, a put stores false as absent.
     #[prost(bool, optional, tag = "123")]
     pub strict: ::core::option::Option<bool>,
 }
@@ -3713,7 +3713,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3745,6 +3745,9 @@ pub mod command {
         /// From format 2 on.
         #[prost(message, tag = "11")]
         CleanCertificates(super::CleanCertificates),
+        /// From format 11 on.
+        #[prost(message, tag = "310")]
+        DecideStrictness(super::StrictnessDecisions),
         /// From format 2 on.
         #[prost(message, tag = "20")]
         Put(super::Put),
@@ -3822,6 +3825,43 @@ impl ::prost::Name for Command {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.Command".into()
+    }
+}
+/// Sets `strict` on the CAs that have no value for it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StrictnessDecisions {
+    #[prost(message, repeated, tag = "1")]
+    pub decisions: ::prost::alloc::vec::Vec<strictness_decisions::Decision>,
+}
+/// Nested message and enum types in `StrictnessDecisions`.
+pub mod strictness_decisions {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Decision {
+        /// The SHA-256 of the CA's public key.
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key_digest: ::prost::bytes::Bytes,
+        #[prost(bool, tag = "2")]
+        pub strict: bool,
+    }
+    impl ::prost::Name for Decision {
+        const NAME: &'static str = "Decision";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.StrictnessDecisions.Decision".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.StrictnessDecisions.Decision".into()
+        }
+    }
+}
+impl ::prost::Name for StrictnessDecisions {
+    const NAME: &'static str = "StrictnessDecisions";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.StrictnessDecisions".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.StrictnessDecisions".into()
     }
 }
 /// Operations in the history.
@@ -4048,6 +4088,9 @@ pub struct CreateRegistry {
     /// From format 3 on.
     #[prost(uint32, tag = "8")]
     pub session_expiry_s: u32,
+    /// The initial settings. From format 11 on.
+    #[prost(message, optional, tag = "310")]
+    pub settings: ::core::option::Option<SessionSettings>,
 }
 impl ::prost::Name for CreateRegistry {
     const NAME: &'static str = "CreateRegistry";

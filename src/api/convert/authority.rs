@@ -67,7 +67,7 @@ pub fn entry_to_pb(authority: &Authority) -> Entry {
         name_from: authority.naming.field.unless_default().to_owned(),
         name_pattern: authority.naming.pattern.to_string(),
         renew_registered: authority.renew_registered,
-        strict: authority.strict,
+        strict: Some(authority.is_strict()),
     }
 }
 

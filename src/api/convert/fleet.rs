@@ -105,8 +105,11 @@ impl Context {
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
         let authorities = registry.authorities.map(|list| self.authorities(&list)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
-        let topics =
-            TopicSettings { strict_topics: registry.strict_topics == Some(true), ..TopicSettings::default() };
+        // If the key is omitted, the rules are checked again with the stored setting.
+        let topics = TopicSettings {
+            strict_topics: registry.strict_topics != Some(false),
+            ..TopicSettings::default()
+        };
         if let Some(invalid) = check_rules(rules.as_deref().unwrap_or_default(), topics).into_iter().next() {
             return Err(FieldViolation::new(invalid.position, invalid.error));
         }
@@ -127,7 +130,8 @@ impl Context {
                 strict_topics: registry.strict_topics,
                 silent_after: silent_after(registry.silent_after.as_deref())?,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
-            },
+            }
+            .with_dependent_settings(),
         })?;
         Ok((
             attributes,
@@ -345,15 +349,11 @@ pub fn registry_to_pb(
         device_queue: Some(limits_to_pb(registry.attributes.sessions.device_queue)),
         backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
-        reject_expired_certificates: registry.attributes.sessions.reject_expired_certificates.then_some(true),
-        disconnect_expired_certificates: registry
-            .attributes
-            .sessions
-            .disconnect_expired_certificates
-            .then_some(true),
+        reject_expired_certificates: Some(registry.attributes.sessions.reject_expired_certificates),
+        disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates),
         omits_revocations,
-        private_monitoring: registry.attributes.sessions.topics.private_monitoring.then_some(true),
-        strict_topics: registry.attributes.sessions.topics.strict_topics.then_some(true),
+        private_monitoring: Some(registry.attributes.sessions.topics.private_monitoring),
+        strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
         authorities: (!authorities.is_empty())
             .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),

@@ -68,7 +68,7 @@ impl AuthorityService for AuthorityApi {
             name_from: request.name_from,
             name_pattern: request.name_pattern,
             renew_registered: request.renew_registered.then_some(true),
-            strict: request.strict.then_some(true),
+            strict: request.strict.or(Some(true)),
         };
         let new = authority(&entry, clock::now()).map_err(ApiError::from)?;
         let registry = RegistryId::new(&registry_id);

@@ -1,7 +1,7 @@
 //! `yandex.cloud.iot.devices.v1.RegistryService`.
 
 use rookery_engine::domain::catalog::{
-    Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, UpdateRegistry,
+    Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, SpaceSettingsPatch, UpdateRegistry,
 };
 use rookery_engine::domain::id::{ExportId, FolderId, RegistryId};
 use rookery_engine::store::fresh_id;
@@ -106,6 +106,7 @@ impl RegistryService for RegistryApi {
             log_options,
             credentials,
             session_expiry_s: 0,
+            settings: SpaceSettingsPatch::default().for_new_registry(),
         });
         self.backend.mutate(call, change).await
     }

@@ -84,7 +84,8 @@ impl SettingsService for SettingsApi {
             strict_topics: request.strict_topics,
             silent_after: silent_after(request.silent_after.as_deref()).map_err(ApiError::from)?,
             ..sessions
-        };
+        }
+        .with_dependent_settings();
         if self.find(&request.space_id).is_err() {
             // Another node may have just created the registry or broker.
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;

@@ -50,3 +50,12 @@ pub fn add_authorities(warnings: &mut WarningSet<'_>, catalog: &Catalog) {
         }
     }
 }
+
+/// Adds the CAs that are not strict, and so also provision the certificates of servers.
+pub fn add_lenient_authorities(notices: &mut WarningSet<'_>, catalog: &Catalog) {
+    for (registry, authority) in catalog.all_authorities().filter(|(_, it)| it.strict == Some(false)) {
+        let detail = format!("CA {:?} also provisions certificates that are not for clients", authority.name);
+        let registry = Principal::Registry(registry.clone());
+        notices.add(&WarningKind::AUTHORITY_LENIENT, Affected::Entity(&registry), 0, &detail);
+    }
+}

@@ -28,6 +28,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::QUOTAS_DIFFER,
     &WarningKind::DRAIN_RATE_TOO_LOW,
     &WarningKind::ANONYMOUS_ACCESS_DIFFERS,
+    &WarningKind::AUTHORITY_LENIENT,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
     &WarningKind::SILENCE_UNCHECKED,
@@ -92,6 +93,19 @@ impl WarningKind {
         russian: [
             "Истекающий строгий УЦ",
             "Добавьте обновлённый сертификат УЦ или удалите УЦ. Истёкший строгий УЦ не регистрирует новые сертификаты.",
+        ],
+    };
+
+    /// A CA is not strict, by an operator's choice or because an upgrade had to leave it so.
+    pub const AUTHORITY_LENIENT: Self = Self {
+        code: "authority_lenient",
+        english: [
+            "CA without strict checks",
+            "A server certificate from this CA can take over the device with its name. Once the CA is valid and your devices get client certificates, set `strict: true` on it in a fleet file.",
+        ],
+        russian: [
+            "УЦ без строгих проверок",
+            "Серверный сертификат этого УЦ может занять место устройства с тем же именем. Когда УЦ действителен и выдаёт устройствам клиентские сертификаты, задайте ему `strict: true` в файле парка.",
         ],
     };
 

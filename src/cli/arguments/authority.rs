@@ -70,7 +70,8 @@ pub struct NewAuthority {
     #[arg(long)]
     pub renew_registered: bool,
     /// Provision only certificates that are meant for TLS clients, and only while the CA certificate is valid
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
+    #[arg(default_value_t = true, default_missing_value = "true")]
     pub strict: bool,
     /// The CA's certificate revocation list (PEM or DER), to store with the CA; `-` reads standard input
     #[arg(long, value_name = "PATH")]

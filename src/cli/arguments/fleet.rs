@@ -16,7 +16,6 @@ Example (see docs/devices/fleet-files.md):
 
   registries:
     - name: plant-7
-      private_monitoring: true
       devices:
         - {name: pump-1, certificates: [{file: certs/pump-1.pem}]}
 
@@ -64,7 +63,7 @@ pub struct ExportArguments {
     /// File to create, readable only by its owner; must not exist [default: standard output]
     #[arg(long, value_name = "PATH")]
     pub out: Option<PathBuf>,
-    /// Omit password hashes
+    /// Omit password hashes and the values of HTTP headers
     #[arg(long)]
     pub without_passwords: bool,
     /// Export only this folder; required if your token is limited to several folders

@@ -17,9 +17,7 @@ use crate::session_settings::GivenSessionSettings;
 #[derive(Subcommand, Clone, Debug)]
 pub enum RegistryCommand {
     /// Create a registry
-    #[command(
-        after_help = "Example:\n  rookery registry create plant-7 --id plant-7 --private-monitoring --generate-password"
-    )]
+    #[command(after_help = "Example:\n  rookery registry create plant-7 --id plant-7 --generate-password")]
     Create(CreateRegistryArguments),
     /// Change the name, description, labels, logging, mailbox, session settings or topic settings
     Update(UpdateRegistryArguments),
@@ -82,11 +80,11 @@ pub struct CreateRegistryArguments {
     /// turns this off, as in new registries
     #[arg(long, value_name = "TIME", value_parser = period::mailbox, conflicts_with = "no_wait")]
     pub mailbox: Option<u32>,
-    /// Reject connections with an expired client certificate. New registries accept them
+    /// Reject connections with an expired client certificate. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(conflicts_with = "no_wait")]
     pub reject_expired_certificates: Option<bool>,
-    /// Close a connection when its client certificate expires. Needs --reject-expired-certificates
+    /// Close a connection when its client certificate expires. On in new registries that reject expired certificates
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(conflicts_with = "no_wait")]
     pub disconnect_expired_certificates: Option<bool>,
@@ -107,10 +105,10 @@ pub struct UpdateRegistryArguments {
     /// turns this off, as in new registries
     #[arg(long, value_name = "TIME", value_parser = period::mailbox)]
     pub mailbox: Option<u32>,
-    /// Reject connections with an expired client certificate. New registries accept them
+    /// Reject connections with an expired client certificate. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub reject_expired_certificates: Option<bool>,
-    /// Close a connection when its client certificate expires. Needs --reject-expired-certificates
+    /// Close a connection when its client certificate expires. On in new registries that reject expired certificates
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub disconnect_expired_certificates: Option<bool>,
     #[command(flatten)]
@@ -124,10 +122,10 @@ pub struct UpdateRegistryArguments {
 /// The topic settings of a registry. `None` leaves a setting unchanged.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicArguments {
-    /// Let each device read only its own $monitoring topic. By default, devices can read those of the whole registry
+    /// Let each device read only its own $monitoring topic. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub private_monitoring: Option<bool>,
-    /// Treat only topics that start with $ as built-in topics. By default, devices/ID/events is one too
+    /// Treat only topics that start with $ as built-in topics, and not devices/ID/events. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub strict_topics: Option<bool>,
 }

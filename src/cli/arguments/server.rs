@@ -13,7 +13,7 @@ use super::text::TextArguments;
 #[command(after_help = "On the first start the node generates a private CA (pki/ca.pem), a server \
 certificate and an admin token (admin.token) in the data directory.\n\n\
 Example:\n  rookery serve --data-dir ./data\n  \
-rookery --data-dir ./data registry create my-registry --private-monitoring")]
+rookery --data-dir ./data registry create my-registry")]
 pub struct ServeArguments {
     /// Configuration file (TOML)
     #[arg(long, value_name = "FILE")]

@@ -28,7 +28,7 @@ impl CommandContext {
         registry: &RegistrySettings,
     ) -> Result<(), CliError> {
         if registry.disconnect_expired_certificates == Some(true)
-            && registry.reject_expired_certificates != Some(true)
+            && registry.reject_expired_certificates == Some(false)
         {
             // The server would reject the setting only after it has created the registry.
             let text = "--disconnect-expired-certificates needs --reject-expired-certificates";

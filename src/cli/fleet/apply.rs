@@ -33,7 +33,7 @@ impl CommandContext {
         if fleet.errors.count() > 0 {
             for (position, source) in std::mem::take(&mut fleet.sources) {
                 if let Some(registry) = fleet.objects.get_mut(position) {
-                    imported_topics::assume(registry, source.new_registry);
+                    imported_topics::assume(registry, &source.new_registry);
                 }
             }
         }

@@ -66,11 +66,11 @@ pub(super) async fn compare(
             if wanted.id.is_empty() { held.name == wanted.name } else { held.id == wanted.id }
         };
         let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
-            imported_topics::assume(&mut fleet.objects[position], source.new_registry);
+            imported_topics::assume(&mut fleet.objects[position], &source.new_registry);
             continue;
         };
         let objects = &mut fleet.objects[position..];
-        imported_topics::keep(&mut objects[0], source.new_registry, registry);
+        imported_topics::keep(&mut objects[0], &source.new_registry, registry);
         let count =
             objects[1..].iter().take_while(|it| matches!(it.message, PackedMessage::Device(_))).count();
         let mut comparison = SourceComparison {

@@ -1,27 +1,35 @@
-//! Applies `source.new_registry`: the topic settings that an import chooses for a registry that does not exist yet.
+//! Applies `source.new_registry`: the source's settings, for a registry that does not exist yet.
 //!
-//! An existing registry keeps its settings. The user is then told how the registry differs from the source.
+//! An existing registry keeps its settings, and the user is told where they affect the imported devices.
 
 use pb::fleet_object::Object as Message;
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::pattern::exception;
 use rookery_engine::domain::rule::built_in_prefix;
-use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::mqtt::topic::intersect;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{Object, PackedMessage};
 use crate::output::note;
+use crate::registry_settings::RegistrySettings;
 
 /// Gives a new registry the settings that its file does not state.
-pub(super) fn assume(object: &mut Object, chosen: TopicSettings) {
+pub(super) fn assume(object: &mut Object, chosen: &RegistrySettings) {
     let Some(registry) = registry_of(object) else { return };
-    registry.private_monitoring = registry.private_monitoring.or(chosen.private_monitoring.then_some(true));
-    registry.strict_topics = registry.strict_topics.or(chosen.strict_topics.then_some(true));
+    // Disconnecting depends on rejecting, so a file that states the latter overrides both.
+    if registry.reject_expired_certificates.is_none()
+        && registry.disconnect_expired_certificates != Some(true)
+    {
+        registry.reject_expired_certificates = chosen.reject_expired_certificates;
+        registry.disconnect_expired_certificates =
+            registry.disconnect_expired_certificates.or(chosen.disconnect_expired_certificates);
+    }
+    registry.private_monitoring = registry.private_monitoring.or(chosen.private_monitoring);
+    registry.strict_topics = registry.strict_topics.or(chosen.strict_topics);
 }
 
 /// Fits an imported registry to the settings of `held`, the registry on the server, and prints the differences.
-pub(super) fn keep(object: &mut Object, chosen: TopicSettings, held: &pb::Registry) {
+pub(super) fn keep(object: &mut Object, chosen: &RegistrySettings, held: &pb::Registry) {
     let Some(registry) = registry_of(object) else { return };
     for text in fit(registry, chosen, held) {
         note(&text);
@@ -35,21 +43,18 @@ fn registry_of(object: &mut Object) -> Option<&mut pb::Registry> {
 }
 
 /// Returns the warnings for the user.
-fn fit(registry: &mut pb::Registry, chosen: TopicSettings, held: &pb::Registry) -> Vec<String> {
+fn fit(registry: &mut pb::Registry, chosen: &RegistrySettings, held: &pb::Registry) -> Vec<String> {
     let name = if registry.name.is_empty() { registry.id.clone() } else { registry.name.clone() };
     let mut warnings = Vec::new();
-    if chosen.private_monitoring && registry.private_monitoring.is_none() && !held.private_monitoring() {
+    let is_unstated = registry.reject_expired_certificates.is_none();
+    if chosen.reject_expired_certificates == Some(true) && is_unstated && !held.reject_expired_certificates()
+    {
         warnings.push(format!(
-            "warning: devices of registry {name} can read each other's IDs, IP addresses and activity on \
-             $monitoring/#; to prevent this, run `rookery registry update {name} --private-monitoring`"
+            "warning: registry {name} accepts expired certificates, which the source rejected; to reject them, run \
+             `rookery registry update {name} --reject-expired-certificates`"
         ));
     }
-    if !chosen.strict_topics || registry.strict_topics.is_some() {
-        return warnings;
-    }
-    if held.strict_topics() {
-        // The server accepts patterns such as `devices/{id}/events` only together with the setting.
-        registry.strict_topics = Some(true);
+    if chosen.strict_topics != Some(true) || registry.strict_topics.is_some() || held.strict_topics() {
         return warnings;
     }
     let Some(pb::RuleList { rules }) = &mut registry.rules else { return warnings };
@@ -87,7 +92,10 @@ fn covers_built_in_topics(pattern: &str) -> bool {
 mod tests {
     use super::*;
 
-    const BOTH: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
+    fn source() -> RegistrySettings {
+        let (reject_expired_certificates, strict_topics) = (Some(true), Some(true));
+        RegistrySettings { reject_expired_certificates, strict_topics, ..RegistrySettings::default() }
+    }
 
     fn with_rules(rules: &[&[&str]]) -> pb::Registry {
         let rule = |patterns: &&[&str]| pb::Rule {
@@ -101,27 +109,24 @@ mod tests {
     #[test]
     fn an_existing_registry_keeps_its_settings_and_gets_only_the_rules_that_it_accepts() {
         let mut registry = with_rules(&[&["dt/{id}", "devices/{id}/events"], &["registries/#"]]);
-        let warnings = fit(&mut registry, BOTH, &pb::Registry::default());
+        let warnings = fit(&mut registry, &source(), &pb::Registry::default());
         assert_eq!(registry, with_rules(&[&["dt/{id}"]]));
-        assert!(warnings[0].contains("update plant --private-monitoring"), "{warnings:?}");
+        assert!(warnings[0].contains("update plant --reject-expired-certificates"), "{warnings:?}");
         assert!(warnings[1].contains("\"devices/{id}/events\" do not apply"), "{warnings:?}");
 
         let mut registry = with_rules(&[&["dt/{id}/#", "{id}/x", "devices/{id}/position"]]);
-        assert_eq!(fit(&mut registry, BOTH, &pb::Registry::default()).len(), 1);
+        assert_eq!(fit(&mut registry, &source(), &pb::Registry::default()).len(), 1);
     }
 
     #[test]
     fn a_registry_with_both_settings_gets_all_rules_and_no_warning() {
         let held = pb::Registry {
-            private_monitoring: Some(true),
+            reject_expired_certificates: Some(true),
             strict_topics: Some(true),
             ..pb::Registry::default()
         };
         let mut registry = with_rules(&[&["devices/{id}/events"]]);
-        assert_eq!(fit(&mut registry, BOTH, &held), [""; 0]);
-        assert_eq!(
-            registry,
-            pb::Registry { strict_topics: Some(true), ..with_rules(&[&["devices/{id}/events"]]) }
-        );
+        assert_eq!(fit(&mut registry, &source(), &held), [""; 0]);
+        assert_eq!(registry, with_rules(&[&["devices/{id}/events"]]));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::names::digest;
-use crate::output::settings::session_fields;
+use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
 use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, PASSWORD_DIGITS, PASSWORD_NAME, RULE_NOTE};
@@ -171,9 +171,7 @@ impl ImportedFleet {
             let parts = registry.source.complete.iter().map(|part| Value::Text(part.as_str().to_owned()));
             let mut source = WrittenFields::default();
             source.text("name", &registry.source.name).list("complete", parts.collect());
-            let mut settings = WrittenFields::default();
-            settings.flag("private_monitoring", registry.source.new_registry.private_monitoring);
-            settings.flag("strict_topics", registry.source.new_registry.strict_topics);
+            let settings = WrittenFields(registry_fields(&registry.source.new_registry, Spelling::Snake));
             source.object("new_registry", settings);
             fields
                 .object("source", source)

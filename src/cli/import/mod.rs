@@ -39,12 +39,13 @@ use super::next::quoted;
 use super::output::progress::ProgressLine;
 use super::output::value::Value;
 use super::output::{grouped, note, print_object};
+use super::registry_settings::RegistrySettings;
 use super::source::{ImportSource, SourcePart};
 
 /// From this many devices, an import shows its progress.
 const MANY_DEVICES: usize = 500;
 
-/// The settings of a new registry for a source that has neither monitoring topics nor built-in topics without `$`.
+/// The topic settings of a source that has neither monitoring topics nor built-in topics without `$`.
 const STANDARD_TOPICS: TopicSettings = TopicSettings { private_monitoring: true, strict_topics: true };
 
 /// The step for sources in which a username need not belong to one device.
@@ -114,7 +115,7 @@ fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliErr
         true => Ok(ImportSource {
             name: name.to_owned(),
             complete: complete.to_vec(),
-            new_registry: STANDARD_TOPICS,
+            new_registry: RegistrySettings { strict_topics: Some(true), ..RegistrySettings::default() },
         }),
         false => Err(CliError::Argument {
             flag: "--source",
@@ -142,11 +143,8 @@ fn name_sources(fleet: &mut ImportedFleet, command: &ImportCommand) {
                 SourcePart::Passwords => !device.passwords.is_empty(),
             })
         };
-        *source = ImportSource {
-            name: name.to_owned(),
-            complete: SourcePart::ALL.into_iter().filter(is_given).collect(),
-            new_registry: TopicSettings::default(),
-        };
+        source.complete = SourcePart::ALL.into_iter().filter(is_given).collect();
+        name.clone_into(&mut source.name);
     }
 }
 
@@ -167,13 +165,6 @@ fn report_credentials(fleet: &ImportedFleet, destination: &Destination, report: 
     ];
     for (count, one, many) in counts.into_iter().filter(|(count, ..)| *count > 0) {
         report.took(format!("{count} {}", if count == 1 { one } else { many }));
-    }
-    if registries.iter().any(|registry| registry.source.new_registry == STANDARD_TOPICS) {
-        report.took(
-            "`private_monitoring` and `strict_topics`, if the registry is new. An existing registry keeps its \
-             settings, and `rookery apply` warns if they affect these devices"
-                .to_owned(),
-        );
     }
     let advice = match destination.generate_passwords {
         true => "`rookery apply` generates a password for each and writes it to the `--secrets-out` file.",

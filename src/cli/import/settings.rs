@@ -43,20 +43,19 @@ pub fn owner_flag(registry: &ImportedSpace) -> String {
     }
 }
 
-/// For a table, which may come from any product. Its registry keeps the defaults, which a Yandex fleet needs.
+/// For a table, which may come from any product, so that its registry gets the defaults.
 pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport) {
     let update = format!("rookery registry update {}", registry.reference());
     report.commands(
-        "Devices can see each other",
-        "Without `private_monitoring`, every device can read the IDs, IP addresses and activity of all others on \
-         `$monitoring/#`. Unless your devices need that, run:",
+        "Devices from Yandex IoT Core",
+        "If firmware writes built-in topics without `$`, such as `devices/ID/events`, or uses expired certificates, \
+         turn off these settings:",
         Vec::new(),
-        vec![format!("{update} --private-monitoring")],
+        vec![format!("{update} --strict-topics=false --reject-expired-certificates=false")],
     );
     report.commands(
         "Users from EMQX or a similar broker",
-        "These settings make `devices/ID/commands` an ordinary topic, and keep a client connected after a forbidden \
-         publish. Skip them if your devices use Yandex IoT Core's topics.",
+        "This setting keeps a client connected after a forbidden publish.",
         vec![
             "a table has no permissions, so add topic rules for your own topics with `rookery registry rule add` \
              (docs/security/acl.md)"
@@ -65,6 +64,6 @@ pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport
              --subscribe '#'`"
                 .to_owned(),
         ],
-        vec![format!("{update} --strict-topics --refused-publish drop")],
+        vec![format!("{update} --refused-publish drop")],
     );
 }

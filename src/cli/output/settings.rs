@@ -4,7 +4,7 @@ use rookery_engine::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::value::{Spelling, Value};
-use crate::registry_settings::{EnabledValue, RegistrySettings};
+use crate::registry_settings::{RegistrySettings, ShownValue};
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS};
 
 /// The session settings that are set, as output fields.
@@ -23,16 +23,16 @@ pub fn session_fields(
     given(names, [expiry, settings.device_queue.map(limits_value), settings.backend_queue.map(limits_value)])
 }
 
-/// The registry settings that are on, as output fields.
+/// The registry settings, as output fields.
 pub fn registry_fields(settings: &RegistrySettings, spelling: Spelling) -> Vec<(String, Value)> {
-    let fields = settings.enabled().into_iter().map(|(setting, value)| {
+    let fields = settings.shown().into_iter().map(|(setting, value)| {
         let name = match spelling {
             Spelling::Snake => setting.key().to_owned(),
             Spelling::Camel => camel_case(setting.key()),
         };
         match value {
-            EnabledValue::True => (name, Value::Bool(true)),
-            EnabledValue::Text(text) => (name, Value::Text(text)),
+            ShownValue::Flag(is_on) => (name, Value::Bool(is_on)),
+            ShownValue::Text(text) => (name, Value::Text(text)),
         }
     });
     fields.collect()
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_enabled_registry_settings_are_printed_in_both_spellings() {
+    fn the_given_registry_settings_are_printed_in_both_spellings() {
         let settings = RegistrySettings {
             mailbox_s: Some(3600),
             reject_expired_certificates: Some(true),
@@ -77,7 +77,7 @@ mod tests {
         let names = |spelling| -> Vec<String> {
             registry_fields(&settings, spelling).into_iter().map(|(name, _)| name).collect()
         };
-        assert_eq!(names(Spelling::Snake), ["mailbox", "reject_expired_certificates"]);
-        assert_eq!(names(Spelling::Camel), ["mailbox", "rejectExpiredCertificates"]);
+        assert_eq!(names(Spelling::Snake), ["mailbox", "reject_expired_certificates", "private_monitoring"]);
+        assert_eq!(names(Spelling::Camel), ["mailbox", "rejectExpiredCertificates", "privateMonitoring"]);
     }
 }

@@ -15,7 +15,6 @@ import { labels } from '../parts/pairs.js';
 import { newPassword } from '../parts/password.js';
 import { keepingFocus, poll } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
-import { makeMonitoringPrivate, privateMonitoringField } from '../parts/topic_settings.js';
 import { createResource, usernameField } from '../parts/username.js';
 import { show } from '../router.js';
 
@@ -92,15 +91,13 @@ function create(kind) {
         {
           action: t('create'),
           cancel: close,
-          act: async ({ privateMonitoring, ...values }) => {
+          act: async (values) => {
             const password = newPassword();
             const made = await createResource(KINDS[kind].path, { ...values, generatedPassword: password });
-            const notice = privateMonitoring && (await makeMonitoringPrivate(made.id));
             fill(
               place,
               make('p', t(`new_${kind}.made`)),
               secret(made.id, password),
-              notice,
               make('div.actions', make('a.button.primary', { href: pageOf(kind, made.id) }, t('open'))),
             );
             place.closest('dialog').addEventListener('close', () => show(), { once: true });
@@ -109,7 +106,6 @@ function create(kind) {
         field({ label: t('name'), name: 'name', hint: t('name.hint') }),
         usernameField(),
         field({ label: t('description'), name: 'description', maxlength: '256' }),
-        kind === 'registry' && privateMonitoringField(),
         make(
           'details',
           make('summary', t('more')),

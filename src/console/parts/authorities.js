@@ -131,11 +131,6 @@ export async function expiredCertificatesCard(registryId, signal) {
   };
   /** @param {Record<string, boolean>} wanted */
   const set = async (wanted) => show(await change('PATCH', path, wanted));
-  /**
-   * Disconnecting needs rejecting, so both go off together.
-   * @param {HTMLInputElement} box
-   */
-  const turnOff = (box) => set({ [box.name]: false, ...(disconnects.checked && { [disconnects.name]: false }) });
   show(await get(path, {}, signal));
   /**
    * @param {HTMLInputElement} box
@@ -146,7 +141,7 @@ export async function expiredCertificatesCard(registryId, signal) {
       // The box changes only after the server has accepted the setting.
       event.preventDefault();
       if (box.checked) ask({ ...question, act: () => set({ [box.name]: true }) });
-      else turnOff(box).catch((error) => fill(errors, failure(error)));
+      else set({ [box.name]: false }).catch((error) => fill(errors, failure(error)));
     });
   onClick(rejects, { title: t('expired.question'), text: t('expired.text'), action: t('expired.confirm') });
   onClick(disconnects, {
@@ -182,13 +177,13 @@ function add(path, added) {
   /** @param {() => void} close */
   const build = (close) => {
     const renews = make('input', { type: 'checkbox', name: 'renew_registered' });
-    const [strict, crl] = [make('input', { type: 'checkbox', name: 'strict' }), crlField(t('crl.optional_hint'))];
+    const strict = make('input', { type: 'checkbox', name: 'strict', checked: true });
+    const crl = crlField(t('crl.optional_hint'));
     /** @param {Record<string, string>} values */
     const act = async ({ name, admit, certificate, name_from: nameFrom, name_pattern: namePattern }) => {
       if (!certificate.trim()) throw mistake('certificate', t('authority.missing'));
       const settings = { name, admit, nameFrom, namePattern, renewRegistered: renews.checked };
-      // A node of an older release rejects fields that it does not know, so unused ones are omitted.
-      const checks = { strict: strict.checked || undefined, crl: (await crl.read()) || undefined };
+      const checks = { strict: strict.checked, crl: (await crl.read()) || undefined };
       const body = { ...settings, ...checks, certificate: certificatesOf(certificate), labels: given.checked() };
       await change('POST', path, body);
       close();

@@ -7,7 +7,6 @@ import { secret } from './credentials.js';
 import { firstMessage } from './first_message.js';
 import { field, form } from './form.js';
 import { createDevice } from './new_device.js';
-import { makeMonitoringPrivate, privateMonitoringField } from './topic_settings.js';
 import { createResource, usernameField } from './username.js';
 
 const STEPS = ['registry', 'device', 'message'];
@@ -45,17 +44,16 @@ class Steps {
   }
 
   askForRegistry() {
-    const act = async ({ privateMonitoring, ...values }) => {
+    const act = async (values) => {
       const registry = await createResource(KINDS.registry.path, { folderId: usualFolder(), ...values });
-      this.askForDevice(registry, privateMonitoring && (await makeMonitoringPrivate(registry.id)));
+      this.askForDevice(registry);
     };
     const name = field({ label: t('name'), name: 'name', value: 'plant-7', hint: t('name.hint') });
-    const fields = [name, usernameField(), privateMonitoringField()];
-    this.show('registry', form({ action: t('steps.create_registry'), act }, ...fields));
+    this.show('registry', form({ action: t('steps.create_registry'), act }, name, usernameField()));
   }
 
-  askForDevice(registry, notice = null) {
-    fill(this.bodies[0], make('p.strong', nameOf(registry)), notice);
+  askForDevice(registry) {
+    fill(this.bodies[0], make('p.strong', nameOf(registry)));
     const act = async (values) => this.showMessage(await createDevice({ registryId: registry.id, ...values }));
     const name = field({ label: t('name'), name: 'name', value: 'pump-1', hint: t('name.hint') });
     const byAuthority = make('a', { href: pageOf('registry', registry.id) }, t('steps.by_authority'));

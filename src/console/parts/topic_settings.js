@@ -5,7 +5,6 @@ import { mayEdit } from '../caller.js';
 import { make } from '../dom.js';
 import { t } from '../i18n.js';
 import { ask } from './dialog.js';
-import { failure } from './notice.js';
 
 /** The names of the settings in the API. */
 const SETTINGS = ['privateMonitoring', 'strictTopics'];
@@ -23,25 +22,6 @@ const labelled = (box, name) =>
     make('label.check', box, t(`topic_settings.${name}.label`)),
     make('p.hint', t(`topic_settings.${name}.hint`)),
   );
-
-/** The preselected checkbox in the forms that create a registry. */
-export const privateMonitoringField = () =>
-  labelled(make('input', { type: 'checkbox', name: 'privateMonitoring', checked: true }), 'privateMonitoring');
-
-/**
- * Turns private monitoring on for a new registry. A failure is returned as a notice, because the registry exists
- * anyway and its password must still be shown.
- * @param {string} registryId
- * @returns {Promise<HTMLElement | null>}
- */
-export async function makeMonitoringPrivate(registryId) {
-  try {
-    await change('PATCH', pathOf(registryId), { privateMonitoring: true });
-    return null;
-  } catch (error) {
-    return make('div', make('p', t('topic_settings.privateMonitoring.failed')), failure(error));
-  }
-}
 
 /**
  * The card on a registry's page.

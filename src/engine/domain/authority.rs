@@ -39,7 +39,8 @@ pub struct Authority {
     /// See [`Self::renews_registered`]. In a put, `None` keeps the stored setting and `Some(false)` turns it off. The
     /// catalog stores only `None` and `Some(true)`.
     pub renew_registered: Option<bool>,
-    /// See [`Self::is_strict`]. `None` and `Some(false)` have the same meaning as in `renew_registered`.
+    /// See [`Self::is_strict`]. In a put, `None` keeps the stored setting. A stored `None` comes from an older release,
+    /// and lasts until the leader has checked the CA's certificates.
     pub strict: Option<bool>,
     /// Where the device name is in a client certificate.
     pub naming: NamingRule,

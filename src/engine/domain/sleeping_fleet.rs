@@ -70,6 +70,7 @@ impl SleepingFleet {
             log_options: None,
             credentials: NewCredentials::default(),
             session_expiry_s: EXPIRY_S,
+            settings: SpaceSettingsPatch::default(),
         })));
         for device in 0..devices {
             let password = Some(NewPassword { id: PasswordId::new("p"), hash: "hash".into() });

@@ -7,7 +7,7 @@
 use super::id::DeviceId;
 use super::principal::Principal;
 
-/// The topic settings of one registry. The default is the behaviour of Yandex IoT Core.
+/// The topic settings of one registry. `default` is the behaviour of Yandex IoT Core; new registries have both on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct TopicSettings {
     /// Whether a device reads only its own `$monitoring` topic.

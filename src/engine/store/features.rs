@@ -65,3 +65,12 @@ impl Feature {
         }
     }
 }
+
+impl Feature {
+    /// The settings in the command that creates a registry.
+    pub const INITIAL_SETTINGS: Self = Self::since(FORMAT_11, "initial settings of registries");
+    /// The migration that makes stored CAs strict.
+    pub const STRICTNESS_DECISIONS: Self = Self::since(FORMAT_11, "upgrades of stored CAs");
+    /// Bridges that remove the `$` of a `receive` filter on the remote side.
+    pub const BUILT_IN_RECEIVE: Self = Self::since(FORMAT_11, "bridges with built-in topics in receive");
+}

@@ -14,7 +14,7 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_strictness];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -82,4 +82,9 @@ fn of_settings(command: &Command) -> Option<Feature> {
         _ => return None,
     };
     patch.non_default_settings().into_iter().find_map(Feature::of_setting)
+}
+
+/// The previous release cannot decode the command.
+fn of_strictness(command: &Command) -> Option<Feature> {
+    matches!(command, Command::DecideStrictness(_)).then_some(Feature::STRICTNESS_DECISIONS)
 }

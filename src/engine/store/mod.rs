@@ -13,7 +13,8 @@
 //!   memory. Old [`operations`] are discarded to free memory.
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Devices' [`activity`] is stored in batches, and [`silence`] marks the devices that have stopped reporting.
-//! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] is a one-time migration.
+//! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] and [`strictness`] are one-time
+//!   migrations. [`initial_settings`] completes a new registry during an upgrade.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
 //!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
 //! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
@@ -42,6 +43,7 @@ mod fleet;
 pub mod foreign_cluster;
 mod formats;
 mod hashing;
+mod initial_settings;
 pub mod isolation;
 mod leading;
 mod limits;
@@ -62,6 +64,7 @@ mod rollouts;
 pub mod sessions;
 mod silence;
 mod snapshot_memory;
+mod strictness;
 mod tick_pacing;
 pub mod verification;
 mod waits;

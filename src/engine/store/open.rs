@@ -24,6 +24,7 @@ use super::queues::{QueueDirectory, QueueSignals, Queues};
 use super::rejoin;
 use super::replica::{ApplyObserver, CatalogReplica};
 use super::silence::SilenceReview;
+use super::strictness;
 use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
@@ -95,6 +96,7 @@ pub struct Store {
     limits: ConfiguredLimits,
     configured_name: Option<String>,
     _certificates: Option<Background>,
+    _strictness: Background,
     _leading: Background,
     _silence: Background,
     spool_sweeper: OnceLock<Background>,
@@ -139,6 +141,7 @@ pub async fn open(
     catalog.set_unrecorded_pause(options.waits_for_time);
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, quota_record).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
+    let strictness = strictness::start_deciding(&catalog, node.status());
     let queues = Queues::new(node.partitions());
     let leading = LeaderDuties {
         catalog: catalog.clone(),
@@ -163,6 +166,7 @@ pub async fn open(
         limits,
         configured_name,
         _certificates: certificates,
+        _strictness: strictness,
         _leading: leading.start(),
         _silence: silence.start(),
         spool_sweeper: OnceLock::new(),

@@ -104,7 +104,7 @@ impl CatalogReplica {
         let mut events = Vec::new();
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
-        catalog.enter_format(format);
+        catalog.switch_format(format, &mut events);
         self.snapshot_memory.note_command(&command, &catalog);
         let result = catalog.apply(position, command, &mut events);
         if format < FORMAT_5 {

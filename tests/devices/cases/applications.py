@@ -77,7 +77,7 @@ def nothing_without_a_rule(stage):
 
 
 def an_application_is_no_target(stage):
-    homes = Homes(stage, rules=[{"devices": SERVICE, "publish": ["$devices/#"]}])
+    homes = Homes(stage, rules=[{"devices": SERVICE, "publish": ["$devices/#"]}], private_monitoring=False)
     other = {"name": "other", "devices": [{"id": "foreign", "name": "foreign"}]}
     homes.node.run("apply", "-f", stage.file("other.yaml", json.dumps({"registries": [other]})))
     grafana, backend = homes.open("grafana"), homes.open(REGISTRY)
@@ -120,7 +120,7 @@ def forbidden_and_absent_devices_look_alike(stage):
 
 def a_sale_on_three_nodes(stage):
     nodes = cluster(stage, long_lease=True)
-    homes = Homes(stage, nodes[0])
+    homes = Homes(stage, nodes[0], private_monitoring=False)
     lamps = {it: homes.open(it) for it in ("d1", "d2")}
     apps = {it: homes.open(it, node=nodes[1]) for it in ("alice", "bob")}
     for app in apps.values():
@@ -162,7 +162,7 @@ def a_sale_on_three_nodes(stage):
 
 
 def events_about_devices_reach_their_owner(stage):
-    homes = Homes(stage, rules=[OWNERS, {"devices": SERVICE, "subscribe": ["$lifecycle/#"]}], private_monitoring=True)
+    homes = Homes(stage, rules=[OWNERS, {"devices": SERVICE, "subscribe": ["$lifecycle/#"]}])
     alice, grafana = homes.open("alice"), homes.open("grafana")
 
     def next_on(client, topic):

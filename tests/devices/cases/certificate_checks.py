@@ -26,16 +26,16 @@ def is_strict(fleet):
 
 def a_rejected_certificate_replaces_nothing(stage):
     """A gateway's server certificate counted as a renewal, and locked the gateway out."""
-    fleet, ca = factory(stage)
+    fleet, ca = factory(stage, strict=False)
     earlier = ca.issue("earlier", extensions=FOR_SERVERS)
     fleet.connect(earlier)
     fleet.node.run("registry", "authority", "remove", "factory", "--registry-name", "plant")
-    fleet.node.run(*ADD, "--certificate-file", ca.file, "--strict")
+    fleet.node.run(*ADD, "--certificate-file", ca.file)
     fleet.connect(earlier)
 
     own = ca.issue("gateway")
     client = fleet.connect(own)
-    for extensions in (FOR_SERVERS, [(key_usage("key_agreement"), True)]):
+    for extensions in (FOR_SERVERS, [(key_usage("key_encipherment"), True)]):
         refusal = check_refused(fleet, ca.issue("gateway", begins=-1, extensions=extensions))
         assert refusal["code"] == "refused-certificate-usage" and "clientAuth" in refusal["remedy"], refusal
     assert client.try_publish()
@@ -55,9 +55,9 @@ def warnings_about_the_ca(stage):
     same(add("healthy", "--strict").stderr, "")
     assert "name_pattern" in add("constrained", extensions=constraints).stderr
     assert "lacks clientAuth" in add("for-servers", extensions=FOR_SERVERS).stderr
-    assert "provisions certificates anyway" in add("expired", ends=-1).stderr
+    assert "provisions certificates anyway" in add("expired", "--strict=false", ends=-1).stderr
     until_affected(fleet, "authority_expiring")
-    same(add("soon", "--strict", ends=29).stderr, "")
+    same(add("soon", ends=29).stderr, "")
     assert '"soon" expires at' in until_affected(fleet, "authority_expiring", REGISTRY)[0]["detail"]
     same(fleet.gauge("authorities_expiring"), 1)
 
@@ -95,10 +95,11 @@ def the_previous_cli_keeps_both_settings(stage):
 
 def connections_close_at_expiry(stage):
     fleet, ca = factory(stage)
+    fleet.node.run("registry", "update", "plant", f"{REJECT}=false")
     assert "needs reject_expired_certificates" in fleet.node.run("registry", "update", "plant", DISCONNECT, code=1)
-    assert "needs --reject" in fleet.node.run("registry", "create", "depot", DISCONNECT, code=1)
+    assert "needs --reject" in fleet.node.run("registry", "create", "depot", f"{REJECT}=false", DISCONNECT, code=1)
     fleet.node.run("registry", "update", "plant", REJECT)
-    fleet.node.run("registry", "create", "depot", REJECT, DISCONNECT)
+    fleet.node.run("registry", "create", "depot")
     watcher = fleet.connect(REGISTRY).subscribe("$lifecycle/+/disconnected", "$devices/+/events")
     end = now().replace(microsecond=0) + datetime.timedelta(seconds=10)
     earlier, spared, closed = (ca.issue(it, ends=(end - TODAY) / datetime.timedelta(days=1)) for it in "abc")

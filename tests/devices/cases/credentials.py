@@ -53,7 +53,8 @@ def which_end_soon(stage):
     same(ends(endsWithinS=0), [-1])
     same((ends(entityId=REGISTRY), ends(spaceId=REGISTRY)), ([20], ends()))
     same(int(fleet.api.get("certificates", endsWithinS=30 * DAY_S, pageSize=1)["total"]), 3)
-    # The end is shown, not enforced.
+    # The end is shown even where it is not enforced.
+    fleet.change(reject_expired_certificates=False)
     fleet.connect(made[-1])
 
 

@@ -22,7 +22,7 @@ def announced_before_the_lockout(stage):
     devices = {
         name: {"name": name, "certificates": [{"pem": it.pem} for it in of]} for name, of in certificates.items()
     }
-    fleet.change(devices=[*fleet.registry["devices"], *devices.values()])
+    fleet.change(devices=[*fleet.registry["devices"], *devices.values()], reject_expired_certificates=False)
     same(fleet.names(where="certificate_expiring"), ["lapsed", "soon"])
     same(fleet.names(where="certificate_expires_in_s < 0"), ["abandoned", "lapsed"])
     month = fleet.search(where="certificate_expires_in_s > 0 && certificate_expires_in_s < 30 * 86400")

@@ -187,9 +187,9 @@ def expired_certificates(stage):
     fleet = Fleet(stage)
     expired, backend, valid = (Certificate(stage, "client", ends=ends) for ends in (-1, -1, 1))
     fleet.registry["devices"][0]["certificates"] = [{"pem": it.pem} for it in (expired, valid)]
-    fleet.change(certificates=[{"pem": backend.pem}])
+    fleet.change(certificates=[{"pem": backend.pem}], reject_expired_certificates=False)
     connected = fleet.connect(expired)
-    assert "reject_expired" not in fleet.node.run("export")
+    assert "reject_expired_certificates: false" in fleet.node.run("export")
     assert fleet.node.json("registry", "update", "plant", "--reject-expired-certificates")[
         "reject_expired_certificates"
     ]

@@ -37,7 +37,7 @@ def listener_of(fleet, **options):
     """An application that gets every device's configs."""
     login = {"id": "app", "name": "app", "type": "service", "passwords": fleet.registry["passwords"]}
     rule = {"devices": {"type": "service"}, "subscribe": ["$devices/+/config/#"]}
-    fleet.change(devices=[*fleet.registry["devices"], login], rules=[rule], private_monitoring=True)
+    fleet.change(devices=[*fleet.registry["devices"], login], rules=[rule])
     return fleet.connect("app", **options).subscribe("$devices/+/config/#")
 
 
@@ -141,7 +141,7 @@ def live_messages_pass_50000_children(stage):
     count, wait_max_s = 50_000, 0.1 if IS_STRICT else 5
     fleet = Fleet(stage)
     stage.file("children.jsonl", "".join(f'{{"id":"child-{it}","labels":{{"hub":"h"}}}}\n' for it in range(count)))
-    fleet.change(devices_from=["children.jsonl"], rules=[{"subscribe": ["down/#"]}], private_monitoring=True)
+    fleet.change(devices_from=["children.jsonl"], rules=[{"subscribe": ["down/#"]}])
     fleet.node.run("twin", "set", "--registry-name", "plant", "--where", "has(device.labels.hub)", '{"a":1}')
     fleet.apply(out={"topics": ["$devices/+/config"], "republish": {"topic": "'down/' + addressee.id"}})
     backend, arrived, waits = fleet.connect(REGISTRY).subscribe("$devices/d1/events/+"), threading.Event(), []

@@ -92,8 +92,8 @@ def raw(oid, value):
 def a_strict_ca_admits_what_mosquitto_admits(stage):
     """A web server's certificate from the company's CA became a device."""
     fleet, ca, expired = Fleet(stage), authority(stage), authority(stage, "Old CA", begins=-100, ends=-1)
-    fleet.trust(ca, admit="any", strict=True)
-    fleet.trust(expired, "old", admit="any", strict=True)
+    fleet.trust(ca, admit="any")
+    fleet.trust(expired, "old", admit="any")
     other = mosquitto(stage, stage.file("both.pem", ca.pem + expired.pem))
 
     def with_extension(name, extension, is_critical=False):
@@ -105,6 +105,8 @@ def a_strict_ca_admits_what_mosquitto_admits(stage):
         ca.issue("is-ca", is_ca=True),
         with_extension("client", x509.ExtendedKeyUsage([Usage.SERVER_AUTH, Usage.CLIENT_AUTH]), True),
         with_extension("signs", key_usage("digital_signature"), True),
+        with_extension("agrees", key_usage("key_agreement"), True),
+        with_extension("no-check", x509.OCSPNoCheck(), True),
         with_extension("unknown", raw("1.2.3.4", "0500")),
     ):
         same(

@@ -139,11 +139,11 @@ fn only_a_new_registry_gets_the_topic_settings_of_an_import() {
     assert_eq!((settings(&new), publishes("van-1").as_str()), ([false, true], "registries/x"));
 
     let old = Migration::new("settings-old");
-    old.must("registry create fleet");
+    old.must("registry create fleet --private-monitoring=false --strict-topics=false");
     broker(&old, &[("van-2", "registries/x"), ("van-3", "gate")]);
     old.must(&format!("import {MOSQUITTO}"));
     let (code, _, warnings) = old.run("apply -f fleet");
-    assert!(code == 0 && warnings.contains("update fleet --private-monitoring"), "{warnings}");
+    assert!(code == 0 && warnings.contains("update fleet --strict-topics"), "{warnings}");
     assert!(warnings.contains("\"registries/x\" do not apply"), "{warnings}");
     assert_eq!(
         (settings(&old), ["van-2", "van-3"].map(publishes)),
@@ -176,9 +176,9 @@ fn pruning_keeps_the_devices_that_the_printed_commands_add() {
     }
 }
 
-/// Users from a table could read each other's addresses, and the import did not say so.
+/// Users from a table could read each other's addresses.
 #[test]
-fn a_table_comes_with_the_commands_that_make_its_registry_private() {
+fn a_table_comes_with_the_commands_for_its_source() {
     let migration = Migration::new("table-private");
     migration.write(
         "users.csv",
@@ -191,6 +191,7 @@ fn a_table_comes_with_the_commands_that_make_its_registry_private() {
     );
     migration.must("apply -f fleet");
     assert!(logs_in("tenant-a", PASSWORD));
+    assert!(!migration.must("export --only-folder table-private").contains(": false"));
     for command in terminal.lines().filter_map(|line| line.strip_prefix("    rookery ")) {
         assert!(migration.read("fleet/report.md").contains(command));
         migration.must(command);
@@ -198,7 +199,7 @@ fn a_table_comes_with_the_commands_that_make_its_registry_private() {
     // Applying the import again keeps the settings.
     migration.must("apply -f fleet");
     let exported = migration.must("export --only-folder table-private");
-    for setting in ["private_monitoring: true", "strict_topics: true", "refused_publish: drop"] {
+    for setting in ["private_monitoring: true", "strict_topics: false", "refused_publish: drop"] {
         assert!(exported.contains(setting), "{exported}");
     }
 }

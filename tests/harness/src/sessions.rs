@@ -42,6 +42,17 @@ impl Api {
         self.settings_service().update_settings(request).await.expect("the settings are changed");
     }
 
+    /// Gives a registry the settings that `import yandex` states.
+    pub async fn behave_as_yandex(&self, registry: &Entity) {
+        let settings = Settings {
+            reject_expired_certificates: Some(false),
+            private_monitoring: Some(false),
+            strict_topics: Some(false),
+            ..Default::default()
+        };
+        self.change_settings(registry, settings).await;
+    }
+
     /// Changes `session_expiry`; with 0 a registry or broker keeps no sessions.
     pub async fn set_session_expiry(&self, space: &Entity, seconds: u32) {
         self.change_settings(space, Settings { session_expiry_s: Some(seconds), ..Default::default() }).await;

@@ -16,7 +16,7 @@ def far_reaching_changes(stage):
     node, shell = Node(stage, settings=NAMED).up(), Shell(stage)
     folder = Folder(node, "north", "")
     folder.run("device create valve --registry plant")
-    folder.run("registry update plant --reject-expired-certificates")
+    folder.run("registry update plant --disconnect-expired-certificates=false")
     shell.add_context("production", node, "--protected", "--folder-id", "north")
     shell.run("context", "use", "production")
     before = folder.state()

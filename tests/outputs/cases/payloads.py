@@ -225,7 +225,7 @@ def settings_that_can_never_work(stage):
     def warnings(**outputs):
         return [it for it in node.run("apply", "-f", plant.fleet(**outputs)).splitlines() if "warning" in it]
 
-    plant.registry |= {"private_monitoring": True, "rules": [{"publish": ["a"]}, {"publish": ["up/{name}/#"]}]}
+    plant.registry |= {"rules": [{"publish": ["a"]}, {"publish": ["up/{name}/#"]}]}
     by_name = {"topics": ["up/#"], "republish": {"topic": "'seen/' + device.name"}}
     same(warnings(out=by_name), [])
     [warning] = warnings(out=by_name | {"when": "payload.celsius > 30"})

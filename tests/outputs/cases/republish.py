@@ -22,6 +22,7 @@ def republish(source, topic, **keys):
 
 def topics_and_loops(stage):
     site = Site(stage)
+    site.registry["strict_topics"] = False
     site.registry["devices"][1]["topic_aliases"] = {"valve": "$devices/{id}/commands"}
     site.apply(
         out=republish("in", "json.to", payload="json.say"),

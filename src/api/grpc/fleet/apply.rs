@@ -31,6 +31,7 @@ use tonic::{Code, Status};
 
 use super::author::Author;
 use super::conflict;
+use super::defaults;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
@@ -133,6 +134,7 @@ impl ApplyContext {
         mut command: Result<Command, FieldViolation>,
         generated_passwords: Vec<String>,
     ) -> PutAttempt {
+        command = command.and_then(|it| self.machine.read(|catalog| defaults::complete(it, catalog)));
         let removed = command.as_mut().map(|it| self.machine.read(|catalog| superseded::remove(it, catalog)));
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {

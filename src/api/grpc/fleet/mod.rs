@@ -3,12 +3,14 @@
 //! Reading order: [`stream`] starts a call; [`apply`] writes the objects of a fleet file to a [`target`], and its
 //! [`outputs`] last; [`author`] decides which of them the caller may change; [`export`] streams the whole fleet.
 //! [`conflict`] words the rejections, and [`superseded`] leaves out certificates that were renewed.
+//! [`defaults`] resolves omitted keys.
 //! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
 //! move permissions, and [`screening`] those that undo a deletion.
 
 mod apply;
 mod author;
 mod conflict;
+mod defaults;
 mod export;
 mod failure;
 mod identities;

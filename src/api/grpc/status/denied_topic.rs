@@ -28,7 +28,8 @@ pub fn of_publish<'a>(catalog: &'a Catalog, principal: &Principal, topic: &str) 
     }
     let canonical = resolve::canonical(principal, topic, catalog);
     let denial =
-        denial(catalog, principal, Action::Publish, canonical.as_ref().map_or(topic, |it| it.as_str()));
+        denial(catalog, principal, Action::Publish, canonical.as_ref().map_or(topic, |it| it.as_str()))
+            .or_else(|| missing_dollar(topic, |it| resolve::publish(principal, it, catalog).is_ok()));
     let rule = missing_rule(principal, topic, catalog)
         .filter(|_| !matches!(denial, Some(TopicDenial::Restricted(_))));
     let permission = match (&denial, &rule) {
@@ -53,8 +54,14 @@ pub fn of_subscription<'a>(
     };
     match resolve::filter(principal, filter, catalog, topics) {
         Ok(_) => Some(TopicDenial::Lifted),
-        Err(_) => denial(catalog, principal, Action::Subscribe, filter),
+        Err(_) => denial(catalog, principal, Action::Subscribe, filter)
+            .or_else(|| missing_dollar(filter, |it| resolve::filter(principal, it, catalog, topics).is_ok())),
     }
+}
+
+fn missing_dollar(text: &str, is_allowed: impl FnOnce(&str) -> bool) -> Option<TopicDenial<'static>> {
+    let looks_built_in = text.starts_with("devices/") || text.starts_with("registries/");
+    (looks_built_in && is_allowed(&format!("${text}"))).then_some(TopicDenial::MissingDollar)
 }
 
 fn denial<'a>(

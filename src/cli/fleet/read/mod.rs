@@ -31,6 +31,7 @@ use rookery_engine::domain::alias;
 use rookery_engine::domain::id::{self, DeviceId};
 use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::input::document::TextEncoding;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -227,8 +228,9 @@ impl FleetFile {
         let source = fields
             .take("source")
             .map(|node| source::source(node, &Path::Key(path, "source"), &mut self.errors));
-        let mut topics = source.as_ref().map(|source| source.new_registry).unwrap_or_default();
-        topics.strict_topics = strict_topics.unwrap_or(topics.strict_topics);
+        // If the key is omitted, only the server knows the setting, and it checks the rules again.
+        let topics =
+            TopicSettings { strict_topics: strict_topics != Some(false), ..TopicSettings::default() };
         let rules = rules::rules(&mut fields, topics, path, &mut self.errors);
         self.sources.extend(source.map(|source| (self.objects.len(), source)));
         let word = common.word().to_owned();

@@ -1,13 +1,13 @@
 //! The key `source` of a registry, which `rookery import` writes.
 
-use rookery_engine::domain::topic_settings::TopicSettings;
-
+use crate::registry_settings::RegistrySettings;
 use crate::source::{ImportSource, SourcePart};
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::Node;
 
 const SOURCE_KEYS: [&str; 3] = ["name", "complete", "new_registry"];
-const NEW_REGISTRY_KEYS: [&str; 2] = ["private_monitoring", "strict_topics"];
+const NEW_REGISTRY_KEYS: [&str; 4] =
+    ["reject_expired_certificates", "disconnect_expired_certificates", "private_monitoring", "strict_topics"];
 
 /// Parses the `source` map.
 pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> ImportSource {
@@ -21,10 +21,15 @@ pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Im
     if let Some(node) = fields.take("new_registry") {
         let path = Path::Key(path, "new_registry");
         let mut settings = node.into_fields(&NEW_REGISTRY_KEYS, &path, errors);
-        let [private_monitoring, strict_topics] = NEW_REGISTRY_KEYS.map(|key| {
-            settings.take(key).and_then(|node| node.into_flag(&Path::Key(&path, key), errors)) == Some(true)
-        });
-        source.new_registry = TopicSettings { private_monitoring, strict_topics };
+        let mut flag =
+            |key| settings.take(key).and_then(|node| node.into_flag(&Path::Key(&path, key), errors));
+        source.new_registry = RegistrySettings {
+            reject_expired_certificates: flag("reject_expired_certificates"),
+            disconnect_expired_certificates: flag("disconnect_expired_certificates"),
+            private_monitoring: flag("private_monitoring"),
+            strict_topics: flag("strict_topics"),
+            ..RegistrySettings::default()
+        };
     }
     let path = Path::Key(path, "complete");
     for node in fields.take("complete").map(|node| node.into_list(&path, errors)).unwrap_or_default() {

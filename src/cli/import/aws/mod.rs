@@ -46,6 +46,7 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
     let mut registry = registry_of(&arguments.registry)?;
     let complete = [SourcePart::Devices, SourcePart::Labels, SourcePart::Certificates];
     registry.source = source_of(&arguments.source, &complete)?;
+    registry.source.new_registry.reject_expired_certificates = Some(true);
     let export = export::read(&arguments.path, arguments.text.encoding, &mut errors, &mut report)?;
     errors.check()?;
     if export.things.is_empty() {
@@ -94,8 +95,6 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
     let restrictions = [
         "a device may connect with any client ID, whatever `iot:Connect` allows",
         "a device may retain messages wherever it may publish, even without `iot:RetainPublish`",
-        "an expired certificate still connects, unless you add `reject_expired_certificates: true` to the registry in \
-         `fleet.yaml`",
     ];
     report.warning(
         "Restrictions that were not imported",

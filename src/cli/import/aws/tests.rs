@@ -169,15 +169,14 @@ fn inconsistent_exports_are_reported() {
     assert!(imported(&[("a.json", "{}".to_owned())]).unwrap_err().contains("contains no things"));
 }
 
-/// Cognito identities were dropped silently, and nothing said that expired certificates connect.
+/// Cognito identities were dropped silently, and expired certificates connected.
 #[test]
 fn skipped_principals_and_restrictions_are_reported() {
     let targets = r#"{"targets":["eu-west-1:0b1c"]}"#.to_owned();
     let (registry, report) = with_policy(&[], &[("more-targets-own.json", targets)]);
-    assert!(registry.source.new_registry.private_monitoring && registry.source.new_registry.strict_topics);
-    for part in
-        ["Principals that are not certificates: 1", "- `eu-west-1:0b1c`", "reject_expired_certificates"]
-    {
+    let settings = &registry.source.new_registry;
+    assert_eq!((settings.reject_expired_certificates, settings.strict_topics), (Some(true), Some(true)));
+    for part in ["Principals that are not certificates: 1", "- `eu-west-1:0b1c`", "iot:RetainPublish"] {
         assert!(report.contains(part), "{part}: {report}");
     }
 }

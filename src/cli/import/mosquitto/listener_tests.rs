@@ -322,6 +322,16 @@ fn the_alternative_follows_the_safe_command_and_names_what_it_widens() {
     assert!(flags(&open) == "--mqtts off" && open.contains("--anonymous-addresses '[::]:1883'"), "{open}");
 }
 
+#[test]
+fn a_new_registry_treats_expired_certificates_as_the_listener_did() {
+    for (options, rejects) in [("", true), ("disable_client_cert_date_checks true\n", false)] {
+        let configuration = format!("listener 8883\n{TLS}{IDENTITY}{options}");
+        let settings = imported(&[("mosquitto.conf", configuration.as_str())]).unwrap().0.source.new_registry;
+        assert_eq!(settings.reject_expired_certificates, Some(rejects));
+        assert_eq!(settings.disconnect_expired_certificates, Some(false));
+    }
+}
+
 /// A web server's certificate from the same CA became a device, and a `crlfile` left the CA untrusted.
 #[test]
 fn the_ca_is_strict_and_gets_the_crl() {
@@ -330,10 +340,10 @@ fn the_ca_is_strict_and_gets_the_crl() {
         imported(&[&[("mosquitto.conf", configuration.as_str())], files].concat()).unwrap().1
     };
     let report = with("", &[]);
-    assert!(report.contains("ca=mosquitto --strict\n") && !report.contains("--crl-file"), "{report}");
-    assert!(report.contains("name constraints") && report.contains("authority remove mosquitto"), "{report}");
+    assert!(report.contains("ca=mosquitto\n") && !report.contains("--crl-file"), "{report}");
+    assert!(report.contains("name constraints") && !report.contains("--strict"), "{report}");
     let report = with("crlfile revoked.pem\n", &[("revoked.pem", "")]);
-    assert!(report.contains("--strict --crl-file /") && report.contains("/revoked.pem\n"), "{report}");
+    assert!(report.contains("mosquitto --crl-file /") && report.contains("/revoked.pem\n"), "{report}");
     let report = with("crlfile /not/here.pem\n", &[]);
     assert!(
         report.contains("--crl-file crl.pem\n") && report.contains("first copy the `crlfile`"),

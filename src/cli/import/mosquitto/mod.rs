@@ -105,6 +105,11 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
         registry.space.sessions = configuration.sessions.settings(&mut report);
         report_configuration(configuration, &mut report);
     }
+    if let Some(CertificateListener { listener, .. }) = plan.certificates {
+        // Mosquitto checks the dates only during the handshake.
+        registry.source.new_registry.reject_expired_certificates = Some(!listener.options.accepts_expired);
+        registry.source.new_registry.disconnect_expired_certificates = Some(false);
+    }
     let one_round = users.add_to(&mut registry, arguments.keep_sha512_hashes, &mut report);
     hashing::add_passwords(&mut registry.devices, &one_round, &arguments.destination, &mut report)?;
     users.report(configuration.is_some(), &mut report);

@@ -240,14 +240,11 @@ pub(super) fn report_certificates(
         "a certificate that has expired before its first connection must be registered by hand",
     );
     entries.extend(trust_entries.into_iter().flatten());
-    let expiry =
-        format!("rookery registry update {} --reject-expired-certificates", registry.space.reference());
-    let commands = trust.into_iter().chain((!accepts_expired).then_some(expiry));
     report.commands(
         "Clients with certificates",
         if obstacle.is_none() { TRUST_CA } else { REGISTER_CERTIFICATES },
         entries,
-        commands.chain(rules).collect(),
+        trust.into_iter().chain(rules).collect(),
     );
     report.warning(
         "Clients with certificates cannot connect yet",
@@ -266,13 +263,9 @@ fn trust_command(clients: &CertificateClients, owner: &str) -> (String, Vec<Stri
     let crl_flag =
         crl_file.as_ref().map(|it| format!(" --crl-file {}", path(it, "crl.pem"))).unwrap_or_default();
     let command = format!(
-        "rookery registry authority add mosquitto {owner} --certificate-file {} --admit any --labels {CA_LABEL} \
-         --strict{crl_flag}",
+        "rookery registry authority add mosquitto {owner} --certificate-file {} --admit any --labels \
+         {CA_LABEL}{crl_flag}",
         path(ca_file, "ca.crt")
-    );
-    let earlier = format!(
-        "if an earlier import added the CA without `--strict`, first run `rookery registry authority remove mosquitto \
-         {owner}`. Its devices keep working, so check `rookery certificate list` for certificates of servers"
     );
     let entries = [
         (
@@ -283,10 +276,9 @@ fn trust_command(clients: &CertificateClients, owner: &str) -> (String, Vec<Stri
         (crl_file.is_some(), CRL_DIFFERENCES),
         (
             *accepts_expired,
-            "with `--strict`, an expired CA provisions no devices, although Mosquitto ignored its dates",
+            "an expired CA provisions no devices, although Mosquitto ignored its dates; `--strict=false` allows that",
         ),
         (true, UNCHECKED),
-        (true, &earlier),
     ];
     (command, entries.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect())
 }

@@ -45,7 +45,8 @@ pub fn import(arguments: &YandexArguments) -> Result<(ImportedFleet, ImportRepor
     errors.check()?;
     report_rest(&export, foreign, &mut report);
     keep_sessions_clean(&mut spaces, &mut report);
-    let fleet = fleet(export, spaces);
+    let mut fleet = fleet(export, spaces);
+    keep_registry_behaviour(&mut fleet, &mut report);
     if fleet.registries.is_empty() && fleet.brokers.is_empty() {
         return Err(CliError::NotDone(format!(
             "{} contains no registry, device or broker: specify the directory with the exported JSON or YAML files",
@@ -265,6 +266,23 @@ fn keep_sessions_clean(spaces: &mut ImportedSpaces, report: &mut ImportReport) {
          registry update NAME --session-expiry 7d`. Backends that share a username then need distinct client IDs"
             .to_owned(),
     );
+}
+
+/// Turns off the settings that new registries have on, and that Yandex IoT Core lacks (U-A2, U-T24).
+fn keep_registry_behaviour(fleet: &mut ImportedFleet, report: &mut ImportReport) {
+    for ImportedRegistry { source, .. } in &mut fleet.registries {
+        source.new_registry.reject_expired_certificates = Some(false);
+        source.new_registry.private_monitoring = Some(false);
+        source.new_registry.strict_topics = Some(false);
+    }
+    if !fleet.registries.is_empty() {
+        report.took(
+            "the behaviour of Yandex IoT Core for new registries: devices can read each other's `$monitoring` topics \
+             with their IP addresses, expired certificates connect, and built-in topics work without `$`. If your \
+             devices do not need one of these, delete its key under `source.new_registry` in `fleet.yaml`"
+                .to_owned(),
+        );
+    }
 }
 
 fn fleet(export: YandexExport, spaces: ImportedSpaces) -> ImportedFleet {

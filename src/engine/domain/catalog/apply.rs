@@ -66,6 +66,7 @@ impl Catalog {
             Command::ChangeQuotas(folder, changes) => self.change_quotas(folder, changes)?,
             Command::CloseSession(input) => self.close_session(position, &input, events),
             Command::CleanCertificates(input) => self.clean_certificates(input),
+            Command::DecideStrictness(decisions) => self.provisioning.decide_strictness(&decisions),
             Command::DeleteSession { id } => self.delete_session(id, events)?,
             Command::ChangeOutput(change) => self.change_output(change, events)?,
             Command::ChangeIdentity(change) => self.change_identity(change, events)?,

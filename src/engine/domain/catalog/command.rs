@@ -78,6 +78,8 @@ pub enum Command {
     ChangeSubscriptions(ChangeSubscriptions),
     /// Removes everything but certificates from certificate texts. From format 2 on.
     CleanCertificates(CleanCertificates),
+    /// Sets `strict` on the CAs with these key digests, unless they have a value for it. From format 11 on.
+    DecideStrictness(Vec<([u8; 32], bool)>),
     /// Creates or updates an entity to match a fleet file. From format 2 on.
     Put(Put),
     /// A piece of a command that is too large for one entry. From format 3 on.
@@ -209,6 +211,8 @@ pub struct CreateRegistry {
     pub credentials: NewCredentials,
     /// The maximum session expiry, in seconds. The store sets this according to the data format.
     pub session_expiry_s: u32,
+    /// The initial settings. From format 11 on.
+    pub settings: SpaceSettingsPatch,
 }
 
 /// A device to create.

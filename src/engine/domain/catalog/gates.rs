@@ -123,3 +123,13 @@ impl Gate {
     /// Before: only the operation history showed them.
     pub const TEARDOWN_RECORDS: Self = Self::since(9);
 }
+
+/// Format 11, release 0.11.0: safe defaults.
+impl Gate {
+    /// The first command of the format makes the monitoring of every registry private.
+    /// Before: monitoring was private only on request.
+    pub const PRIVATE_MONITORING: Self = Self::since(11);
+    /// A put stores a CA's `strict: false`.
+    /// Before: it was stored as absent.
+    pub const LENIENT_AUTHORITIES: Self = Self::since(11);
+}

@@ -11,7 +11,7 @@
 //! Reading order:
 //! * the state machine: [`entity`] and [`state`] define the data; [`apply`] dispatches a [`command`], which yields an
 //!   [`event`] or a [`rejection`]; [`record`] defines the contents of snapshots, and [`portable`] those of backups;
-//! * [`gates`]: the rules that depend on the data format;
+//! * [`gates`]: the rules that depend on the data format, and [`upgrade`]: what a switch of the format changes;
 //! * [`loading`]: from records back to a catalog;
 //! * [`resources`]: registries, devices, brokers, credentials, rules and API tokens;
 //! * [`clients`]: admission, connections and stored messages;
@@ -34,6 +34,7 @@ mod portable;
 pub mod record;
 pub mod rejection;
 mod state;
+mod upgrade;
 
 mod clients;
 mod device_commands;

@@ -139,6 +139,16 @@ fn every_command_reads_back_and_so_does_every_state_on_the_way() {
 }
 
 #[test]
+fn the_defaults_of_format_11_read_back() {
+    let Change::CreateRegistry(mut registry) = sample::create_registry("new") else { unreachable!() };
+    registry.settings = SpaceSettingsPatch::default().for_new_registry();
+    let decisions = Command::DecideStrictness(vec![([1; 32], true), ([2; 32], false)]);
+    for command in [mutate("create", Change::CreateRegistry(registry)), decisions] {
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 11), 11), Ok(command));
+    }
+}
+
+#[test]
 fn revocations_read_back_and_so_does_every_state_on_the_way() {
     let mut first = CrlUpload { adds_authority: true, ..upload("r1", 0..2500) };
     first.authority.strict = Some(true);

@@ -6,8 +6,8 @@ use crate::domain::catalog::{
     AttributesPatch, Catalog, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates,
     CloseSession, Command, CreateBroker, CreateDevice, CreateRegistry, EntriesPatch, IdempotencyKey,
     LastSeen, Mutation, NewCertificate, NewCredentials, NewExport, NewPassword, NewToken, OpenSession, Owner,
-    Put, PutAttributes, PutCredentials, PutEntity, RegistryReference, SetPermanent, SetRules, TokenCondition,
-    UpdateBroker, UpdateDevice, UpdateRegistry,
+    Put, PutAttributes, PutCredentials, PutEntity, RegistryReference, SetPermanent, SetRules,
+    SpaceSettingsPatch, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{CredentialReference, Fingerprint};
 use crate::domain::device_type::DeviceType;
@@ -126,6 +126,7 @@ pub(super) fn create_registry(id: &str) -> Change {
         log_options: None,
         credentials: NewCredentials::default(),
         session_expiry_s: 0,
+        settings: SpaceSettingsPatch::default(),
     })
 }
 
@@ -155,6 +156,7 @@ fn creations() -> Vec<Change> {
             log_options: Some(log_options()),
             credentials: credentials(2),
             session_expiry_s: 0,
+            settings: SpaceSettingsPatch::default(),
         }),
         create_device("d1", "r1", 1),
         Change::CreateBroker(CreateBroker {

@@ -149,6 +149,7 @@ fn create_registry_to_wire(input: &CreateRegistry) -> pb::CreateRegistry {
         log_options: input.log_options.as_ref().map(log_options_to_wire),
         credentials: Some(credentials_to_wire(&input.credentials)),
         session_expiry_s: input.session_expiry_s,
+        settings: settings_patch_to_wire(&input.settings),
     }
 }
 
@@ -162,6 +163,7 @@ fn create_registry_from_wire(input: pb::CreateRegistry) -> Result<CreateRegistry
         log_options: input.log_options.map(log_options_from_wire).transpose()?,
         credentials: credentials_from_wire(required(input.credentials, "credentials")?)?,
         session_expiry_s: input.session_expiry_s,
+        settings: settings_patch_from_wire(input.settings)?,
     })
 }
 

@@ -14,7 +14,9 @@ use super::partitions::{
 };
 use super::persistent::{pause_from_wire, pause_to_wire};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
-use super::provisioning::{provisioning_change_from_wire, provisioning_change_to_wire};
+use super::provisioning::{
+    decisions_from_wire, decisions_to_wire, provisioning_change_from_wire, provisioning_change_to_wire,
+};
 use super::put::{put_from_wire, put_to_wire};
 use super::quotas::{
     limit_changes_from_wire, limit_changes_to_wire, quota_changes_from_wire, quotas_to_wire,
@@ -63,6 +65,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::CloseSession(close) => Body::CloseSession(close_to_wire(close)),
         Command::ChangeSubscriptions(change) => Body::ChangeSubscriptions(subscriptions_to_wire(change)),
         Command::CleanCertificates(clean) => Body::CleanCertificates(clean_to_wire(clean)),
+        Command::DecideStrictness(decisions) => Body::DecideStrictness(decisions_to_wire(decisions)),
         Command::Put(put) => Body::Put(put_to_wire(put)),
         Command::Part(part) => Body::Part(part_to_wire(part)),
         Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
@@ -144,6 +147,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::CloseSession(close) => Command::CloseSession(close_from_wire(close)?),
         Body::ChangeSubscriptions(change) => Command::ChangeSubscriptions(subscriptions_from_wire(change)?),
         Body::CleanCertificates(clean) => Command::CleanCertificates(clean_from_wire(clean)?),
+        Body::DecideStrictness(list) => decisions_from_wire(&list)?,
         Body::Put(put) => Command::Put(put_from_wire(put)?),
         Body::Part(part) => Command::Part(part_from_wire(&part)),
         Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },

@@ -18,6 +18,7 @@ use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::revocation::SerialNumber;
 use pb::onboarding_change::Step;
 use pb::onboarding_item::{Item, Name};
+use pb::strictness_decisions::Decision;
 
 fn field_from_wire(name: &str) -> Result<NameField, WireError> {
     NameField::parse(name).map_err(|_| WireError::Malformed { field: "certificate field" })
@@ -93,6 +94,18 @@ pub(super) fn authorities_to_wire(all: &[Authority], may_add: bool) -> pb::Autho
 
 pub(super) fn authorities_from_wire(list: pb::AuthorityList) -> Result<Vec<Authority>, WireError> {
     list.authorities.into_iter().map(authority_from_wire).collect()
+}
+
+pub(super) fn decisions_to_wire(decisions: &[([u8; 32], bool)]) -> pb::StrictnessDecisions {
+    let decisions = decisions
+        .iter()
+        .map(|(key, strict)| Decision { key_digest: Bytes::copy_from_slice(key), strict: *strict });
+    pb::StrictnessDecisions { decisions: decisions.collect() }
+}
+
+pub(super) fn decisions_from_wire(list: &pb::StrictnessDecisions) -> Result<Command, WireError> {
+    let decisions = list.decisions.iter().map(|it| Ok((digest(&it.key_digest, "key digest")?, it.strict)));
+    decisions.collect::<Result<_, WireError>>().map(Command::DecideStrictness)
 }
 
 pub(super) fn provisioning_change_to_wire(

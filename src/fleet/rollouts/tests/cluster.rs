@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
     Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
-    Outcome, Rejection, TopicAliases,
+    Outcome, Rejection, SpaceSettingsPatch, TopicAliases,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
@@ -108,6 +108,7 @@ impl SimulatedCluster {
             log_options: None,
             credentials: NewCredentials::default(),
             session_expiry_s: 0,
+            settings: SpaceSettingsPatch::default(),
         }));
         cluster
     }

@@ -170,6 +170,17 @@ impl ProvisioningTable {
         }
     }
 
+    /// Sets `strict` on CAs, by their key digests. Skips those that an operator has removed or given a value meanwhile.
+    pub(in crate::domain::catalog) fn decide_strictness(&mut self, decisions: &[([u8; 32], bool)]) {
+        for (key, is_strict) in decisions {
+            let registry = self.by_key.get(key).cloned();
+            let Some(known) = registry.and_then(|registry| self.get_mut(&registry)) else { continue };
+            for authority in known.authorities.iter_mut().filter(|it| it.key_digest == *key) {
+                authority.strict.get_or_insert(*is_strict);
+            }
+        }
+    }
+
     /// The registries that have or had the CA with this key. Only their revocations apply to the CA's certificates.
     /// Otherwise an editor could lock out the devices of another folder.
     pub(super) fn of_key(&self, key: [u8; 32]) -> impl Iterator<Item = &Provisioning> {

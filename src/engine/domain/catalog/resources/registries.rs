@@ -42,7 +42,7 @@ impl Catalog {
                 description: input.description,
                 labels: input.labels,
                 log_options,
-                sessions: SpaceSettings::with_expiry(input.session_expiry_s),
+                sessions: SpaceSettings::with_expiry(input.session_expiry_s).patched(&input.settings),
                 ..SpaceAttributes::new(input.folder_id, at)
             },
             status: RegistryStatus::Active,
@@ -157,7 +157,7 @@ impl Catalog {
     }
 
     /// Stores a new version of a registry whose indices are up to date.
-    fn replace_registry_record(&mut self, registry: &Arc<Registry>) {
+    pub(in crate::domain::catalog) fn replace_registry_record(&mut self, registry: &Arc<Registry>) {
         let before = self.registries.insert(registry.id.clone(), Arc::clone(registry));
         self.update_registry_timers(before.as_deref(), registry);
     }

@@ -55,6 +55,31 @@ pub struct SpaceSettingsPatch {
     pub silent_after: Option<SilentAfter>,
 }
 
+impl SpaceSettingsPatch {
+    /// Turns off `disconnect_expired_certificates` together with the setting that it needs, unless the patch states it.
+    #[must_use]
+    pub fn with_dependent_settings(mut self) -> Self {
+        if self.reject_expired_certificates == Some(false) {
+            self.disconnect_expired_certificates.get_or_insert(false);
+        }
+        self
+    }
+
+    /// Adds the defaults of a new registry. They travel in the command that creates the registry, because
+    /// [`SpaceSettings::default`] decodes stored data and must never change.
+    #[must_use]
+    pub fn for_new_registry(self) -> Self {
+        let rejects_expired = self.reject_expired_certificates.unwrap_or(true);
+        Self {
+            reject_expired_certificates: Some(rejects_expired),
+            disconnect_expired_certificates: self.disconnect_expired_certificates.or(Some(rejects_expired)),
+            private_monitoring: self.private_monitoring.or(Some(true)),
+            strict_topics: self.strict_topics.or(Some(true)),
+            ..self
+        }
+    }
+}
+
 /// Changes to [`QueueLimits`]. `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueLimitsPatch {

@@ -31,6 +31,7 @@ mod sharing;
 mod silence;
 mod stored;
 mod topic_rules;
+mod upgrade;
 mod wills;
 
 use std::sync::Arc;
@@ -40,7 +41,7 @@ use bytes::Bytes;
 use super::{
     AttributesPatch, Catalog, Change, Command, CreateBroker, CreateDevice, CreateRegistry, Event, Mutation,
     NewCertificate, NewCredentials, NewPassword, Operation, Outcome, Owner, Rejection, SetPermanent,
-    TopicAliases, UpdateDevice,
+    SpaceSettingsPatch, TopicAliases, UpdateDevice,
 };
 use crate::domain::credential::Fingerprint;
 use crate::domain::device_type::DeviceType;
@@ -194,6 +195,7 @@ fn create_registry(id: &str, name: &str) -> Change {
         log_options: None,
         credentials: NewCredentials::default(),
         session_expiry_s: 0,
+        settings: SpaceSettingsPatch::default(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! Plans the changes that a [`super::Put`] makes to a registry's CAs.
 
 use crate::domain::authority::Authority;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::put_result::Difference;
@@ -16,14 +17,16 @@ impl Catalog {
         found: &mut Vec<Difference>,
     ) -> Result<Option<Vec<Authority>>, Rejection> {
         let before = self.authorities_of(registry);
+        let stores_lenient = self.has(Gate::LENIENT_AUTHORITIES);
         let planned = |new: &Authority| {
-            // An older CLI neither exports nor sends these settings, and must not turn them off.
+            // An omitted setting keeps its stored value.
             let stored = before.iter().find(|it| it.key_digest == new.key_digest);
-            let setting =
-                |of: fn(&Authority) -> Option<bool>| of(new).or(stored.and_then(of)).filter(|on| *on);
-            let (renew_registered, strict) = (setting(|it| it.renew_registered), setting(|it| it.strict));
+            let setting = |of: fn(&Authority) -> Option<bool>| of(new).or(stored.and_then(of));
+            let renew_registered = setting(|it| it.renew_registered).filter(|on| *on);
+            let strict = setting(|it| it.strict).filter(|on| *on || stores_lenient);
             let new = Authority { renew_registered, strict, ..new.clone() };
             match before.iter().find(|it| it.name == new.name && it.summary() == new.summary()) {
+                Some(same) if stores_lenient && wanted.may_add => Ok(Authority { strict, ..same.clone() }),
                 Some(same) => Ok(same.clone()),
                 None if wanted.may_add => Ok(new),
                 None => Err(Rejection::AuthorityDenied { name: new.name }),
@@ -34,6 +37,12 @@ impl Catalog {
         let summaries = |all: &[Authority]| all.iter().map(Authority::summary).collect::<Vec<_>>();
         let (old, new, known) = (summaries(before), summaries(&after), found.len());
         Difference::of_entries(found, "authority", entries(before, &old), entries(&after, &new));
+        // The summary is the same for a CA that the upgrade has yet to make strict, and for one that must stay lenient.
+        let is_undecided =
+            |new: &Authority| before.iter().any(|it| it.key_digest == new.key_digest && it.strict.is_none());
+        for new in after.iter().filter(|it| it.strict == Some(false) && is_undecided(it)) {
+            Difference::of_value(found, "authority", &new.name, format!("{} with strict: false", new.name));
+        }
         Ok((found.len() > known).then_some(after))
     }
 }

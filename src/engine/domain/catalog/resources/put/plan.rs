@@ -15,7 +15,7 @@ use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::put_command::{Put, PutAttributes, PutEntity, RegistryReference};
 use crate::domain::catalog::resources::put_result::{Difference, PutChange, PutResult};
 use crate::domain::catalog::resources::registries::check_count;
-use crate::domain::catalog::resources::space_settings::SpaceSettings;
+use crate::domain::catalog::resources::space_settings::{SpaceSettings, SpaceSettingsPatch};
 use crate::domain::catalog::state::{Catalog, NameScope, not_found};
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
@@ -207,7 +207,12 @@ impl Catalog {
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut registry.attributes, found);
-        attributes.put_settings(&mut registry.attributes.sessions, before.is_some(), found);
+        let defaults = SpaceSettingsPatch::default().for_new_registry();
+        attributes.put_settings(
+            &mut registry.attributes.sessions,
+            before.is_none().then_some(defaults),
+            found,
+        );
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
@@ -304,7 +309,8 @@ impl Catalog {
         self.check_name_is_free(NameScope::Brokers(folder_id.clone()), &broker.attributes.name, &id)?;
         put_log_options(&mut broker.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut broker.attributes, found);
-        attributes.put_settings(&mut broker.attributes.sessions, before.is_some(), found);
+        let defaults = SpaceSettingsPatch::default();
+        attributes.put_settings(&mut broker.attributes.sessions, before.is_none().then_some(defaults), found);
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -441,13 +447,21 @@ impl PutAttributes {
         }
     }
 
-    fn put_settings(&self, present: &mut SpaceSettings, is_known: bool, found: &mut Vec<Difference>) {
-        // For a new entity, report differences from the standard defaults, regardless of the data format.
-        let usual = if is_known { present.clone() } else { SpaceSettings::with_expiry(WEEK_S) };
+    /// `defaults` is given for a new entity, and the reported differences are then relative to them.
+    fn put_settings(
+        &self,
+        present: &mut SpaceSettings,
+        defaults: Option<SpaceSettingsPatch>,
+        found: &mut Vec<Difference>,
+    ) {
+        let usual = match &defaults {
+            Some(defaults) => SpaceSettings::with_expiry(WEEK_S).patched(defaults),
+            None => present.clone(),
+        };
         for (setting, before, after) in usual.changes(&self.sessions) {
             Difference::of_value(found, setting.key(), before, after);
         }
-        if !is_known {
+        if defaults.is_some() {
             present.expiry_s = self.new_session_expiry_s;
         }
         *present = present.patched(&self.sessions);
