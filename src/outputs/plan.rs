@@ -12,13 +12,14 @@ use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
-use crate::definition::Definition;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
+use crate::definition::{Definition, built_in_receive};
 use crate::error::OutputError;
 use crate::host::OutputHost;
 use crate::targets;
@@ -70,6 +71,9 @@ pub(crate) async fn plan(
     let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
     if let Some(http) = keys.get_mut("http") {
         headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
+    }
+    if built_in_receive::mark(&mut keys, &stored, &space) {
+        host.environment.catalog.until_supported(Feature::BUILT_IN_RECEIVE).await?;
     }
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;

@@ -5,8 +5,10 @@
 //! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
 //! [`local`] checks the targets that publish on this server.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
+//! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
+pub(crate) mod built_in_receive;
 pub(crate) mod child;
 mod flaws;
 pub(crate) mod keys;

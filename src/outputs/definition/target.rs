@@ -167,6 +167,9 @@ pub(crate) struct MqttKeys {
     pub prefix: String,
     #[serde(default)]
     pub receive: Vec<String>,
+    /// See [`super::built_in_receive`].
+    #[serde(default)]
+    pub(super) receives_built_in: bool,
     #[serde(default)]
     pub tls: TlsKeys,
     /// Whether the bridge receives topics that it also sends. Only MQTT 5 keeps such messages from circling.
@@ -430,12 +433,6 @@ pub(crate) fn is_shared(filter: &str) -> bool {
 }
 
 impl MqttKeys {
-    /// The `receive` filters as the remote broker sees them.
-    pub fn remote_filters(&self) -> Vec<String> {
-        let parts = self.receive.iter().map(|filter| split_shared(filter));
-        parts.map(|(group, filter)| format!("{group}{}{filter}", self.prefix)).collect()
-    }
-
     fn check(&self) -> Result<(), InvalidKey> {
         require(self.url.path().is_empty() && !self.url.has_query(), "url", "must end after the port")?;
         self.client_id.iter().try_for_each(|it| check_name("client_id", it))?;

@@ -10,7 +10,7 @@ from plant import DEVICES, REGISTRY, Plant, check_arrivals, without_repeats
 from proxies import OldBroker
 from stage import HOST, same, until
 
-COMMANDS = ["devices/+/commands/#"]
+COMMANDS = ["$devices/+/commands/#"]
 
 
 def until_subscribed(remote, device, topic):
@@ -36,7 +36,7 @@ def commands(device):
 
 def both_ways(stage, mosquitto):
     plant, centre = Plant(stage), mosquitto.centre
-    plant.apply(out=mosquitto.output(receive=[*COMMANDS, "devices/+/state"]) | {"topics": ["$devices/+/events/#"]})
+    plant.apply(out=mosquitto.output(receive=[*COMMANDS, "$devices/+/state"]) | {"topics": ["$devices/+/events/#"]})
     device = plant.client().subscribe("$devices/d1/commands/#")
     sent = properties(UserProperty=[("unit", "C")], ContentType="text/plain", CorrelationData=b"\x00\x01")
     device.publish(b"\xff21", topic="$me/device/events/air", properties=sent)
@@ -62,9 +62,12 @@ def both_ways(stage, mosquitto):
 
 
 def remote_keeps_commands(stage, mosquitto):
-    """What is published there while the node is down arrives afterwards."""
+    """What is published there while the node is down arrives afterwards. The filter is written as for 0.10.0."""
     plant, centre = Plant(stage), mosquitto.centre
-    plant.apply(out=mosquitto.output(receive=COMMANDS) | {"topics": []})
+    keys = mosquitto.output(receive=["devices/+/commands/#"]) | {"topics": []}
+    assert "write $devices/+/commands/#" in plant.node.run("apply", "--dry-run", "-f", plant.fleet(out=keys), code=3)
+    plant.registry["strict_topics"] = False
+    plant.apply(out=keys)
     device = plant.connect("d1", is_kept=True).subscribe("$devices/d1/commands")
     until_subscribed(centre, device, "site/devices/d1/commands")
     device.publish(b"stays here")
@@ -120,9 +123,8 @@ class TwoWay:
     def __init__(self, stage, mosquitto, node=None):
         self.plant, self.centre = Plant(stage, node), mosquitto.centre
         self.plant.registry |= {"mailbox": "1h", "rules": [{"publish": ["plant/#"], "subscribe": ["plant/#"]}]}
-        built_in = ["devices/+/commands/#", "devices/+/config/#"]
-        topics = ["plant/#", *(f"${it}" for it in built_in)]
-        self.plant.apply(out=mosquitto.output(receive=["plant/#", *built_in]) | {"topics": topics})
+        topics = ["plant/#", "$devices/+/commands/#", "$devices/+/config/#"]
+        self.plant.apply(out=mosquitto.output(receive=topics) | {"topics": topics})
 
     def listen(self, node=None):
         self.site = self.plant.connect(REGISTRY, node, is_kept=True).subscribe("plant/#")

@@ -12,10 +12,9 @@ use rookery_engine::domain::placement::home_of_topic;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::queue::command::QueueCommand;
 use rookery_engine::mqtt::packet::publish::PublishRef;
-use rookery_engine::mqtt::topic;
 
 use crate::dead_letters::{self, NotPublished};
-use crate::definition::target::{MqttKeys, split_shared};
+use crate::definition::target::MqttKeys;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
 use crate::loops::BridgeTrail;
@@ -39,12 +38,10 @@ impl LocalSide {
     }
 
     fn wanted(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
-        let name = packet.topic.strip_prefix(&keys.prefix)?;
+        let name = keys.local_topic(packet.topic)?;
         let trail = BridgeTrail::of(packet.properties, packet.payload);
-        let is_wanted = keys.receive.iter().any(|filter| topic::matches(split_shared(filter).1, name))
-            && !trail.has_passed(&self.via);
-        is_wanted.then(|| {
-            let [name, payload] = [name.as_bytes(), packet.payload].map(Bytes::copy_from_slice);
+        (!trail.has_passed(&self.via)).then(|| {
+            let (name, payload) = (Bytes::from(name), Bytes::copy_from_slice(packet.payload));
             let message = QueuedMessage::new(
                 clock::now(),
                 name,
