@@ -70,6 +70,7 @@ cases!(applications {
     explanations,
     fleet_files_exports_and_backups,
     the_previous_cli_keeps_restrictions,
+    no_change_in_an_older_format,
 });
 
 cases!(owners {

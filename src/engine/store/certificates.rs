@@ -19,6 +19,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
+use super::features::FORMAT_2;
 use crate::domain::catalog::{
     Catalog, CertificateLocation, CleanCertificates, Command, OperationResponse, Record,
 };
@@ -49,7 +50,9 @@ pub(super) fn start_cleaning(
         while !catalog.read(Catalog::certificates_are_clean) {
             ticks.tick().await;
             let leads = status.borrow().is_leader();
-            if leads && let Err(error) = clean(&catalog).await {
+            // Until format 2, another node can still add such a text.
+            let may_start = leads && catalog.data_format() >= FORMAT_2;
+            if may_start && let Err(error) = clean(&catalog).await {
                 tracing::debug!(target: LOG_TARGET, %error, "not all certificate texts are cleaned yet");
             }
         }

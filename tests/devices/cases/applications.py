@@ -1,6 +1,7 @@
 """Users and services, label conditions, exceptions and client IDs. `random_permissions` compares the rules at large."""
 
 import json
+import os
 from concurrent.futures import ThreadPoolExecutor, wait
 
 from certificates import Certificate
@@ -327,6 +328,24 @@ def fleet_files_exports_and_backups(stage):
     homes.restore()
     same(homes.node.run("export"), exported)
     same(homes.open("alice").try_subscribe("$devices/d1/state", "$devices/d2/state"), [True, False])
+
+
+def no_change_in_an_older_format(stage):
+    """An old server would ignore the type, and create a device."""
+    current = stage.program
+    stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
+    fleet = Fleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "9"}).up())
+    node, before = fleet.node, fleet.names()
+    stage.program = current
+    create = ("device", "create", "app", "--registry-name", "plant", "--type", "user")
+    for change in (create, ("apply", "-f", fleet.fleet())):
+        assert "need data format 10" in node.run(*change, code=1)
+    same(fleet.names(), before)
+    for exempt in (("device", "list"), ("node", "snapshot"), ("backup", "create", "old.backup")):
+        node.run(*exempt)
+    del node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
+    fleet.restart()
+    node.run(*create)
 
 
 def the_previous_cli_keeps_restrictions(stage):

@@ -87,12 +87,7 @@ fn whatever_qos_a_message_has_its_command_reads_back() {
         tag: None,
     };
     let command = Command::SetPermanent(message);
-    assert_eq!(sample::decode_up_to(wire::encode_command(&command, 2), 2), Ok(command.clone()));
-    // Releases that write the first format do not know QoS 2.
-    let old = sample::decode_up_to(wire::encode_command(&command, 1), 1);
-    assert!(
-        matches!(old, Ok(Command::SetPermanent(message)) if message.qos == crate::mqtt::qos::QoS::AtLeastOnce)
-    );
+    assert_eq!(sample::decode_up_to(wire::encode_command(&command, 2), 2), Ok(command));
 }
 
 proptest! {

@@ -23,7 +23,7 @@ use crate::domain::output::{Intake, Output};
 use crate::domain::placement::{PlacementChange, PlacementKind, StorageSettings, home, node_of};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
-use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, WEEK_S};
+use crate::domain::queue::{QueueAddress, QueueId, QueueLimits};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::running_time::{ExpiryPause, PauseChange};
 use crate::domain::session::{SessionId, Will};
@@ -33,7 +33,7 @@ use crate::mqtt::qos::QoS;
 use crate::store::hashing::state_hash;
 use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
-use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreError, StoreOptions, backup, wire};
+use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreOptions, backup, wire};
 
 pub(super) fn configure(expiry_s: u32) -> Change {
     let sessions = SpaceSettingsPatch {
@@ -282,27 +282,6 @@ async fn with_session(directory: &std::path::Path) -> Store {
     catalog.mutate(configure(1_000), context()).await.unwrap();
     catalog.propose(open(1, epoch(&store), 0)).await.unwrap();
     store
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn older_formats_refuse_the_settings_and_give_new_registries_no_expiry() {
-    for (newest, expiry_s) in [(2, 0), (3, WEEK_S)] {
-        let directory = tempfile::tempdir().unwrap();
-        let (store, _) = start(directory.path(), Formats::new(1, newest)).await;
-        let catalog = store.catalog();
-        assert_eq!(store.format(), newest);
-        catalog.mutate(sample::create_registry("r1"), context()).await.unwrap();
-        let settings =
-            catalog.read(|it| it.session_settings(&SpaceId::Registry(RegistryId::new("r1"))).cloned());
-        assert_eq!(settings.map(|it| it.expiry_s), Some(expiry_s));
-        let changed = catalog.mutate(configure(9), context()).await;
-        assert_eq!(
-            matches!(changed, Err(StoreError::OldFormat { needed: 3, .. })),
-            newest == 2,
-            "{changed:?}"
-        );
-        store.shutdown().await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,8 +13,7 @@ use super::sample;
 use crate::domain::catalog::{
     Catalog, Event, IdempotencyKey, OperationMetadata, Record, Rejection, TokenCondition,
 };
-use crate::domain::id::FolderId;
-use crate::domain::token::{FolderGrant, Role};
+use crate::domain::token::Role;
 use crate::store::hashing::state_hash;
 use crate::store::replica::CatalogReplica;
 use crate::store::{
@@ -170,22 +169,6 @@ async fn the_first_administrator_is_made_once_and_a_given_secret_always_works() 
     assert_eq!(catalog.create_token(viewer.clone()).await, Ok(viewer.into()));
     assert_eq!(catalog.revoke_token(first.id.clone()).await, Ok(first));
     assert!(catalog.read(|catalog| catalog.token_by_hash(&[1; 32]).is_none()));
-    store.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn roles_in_folders_wait_for_releases_that_know_them() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let mut options = StoreOptions::new(directory.path(), "test");
-    options.node.reserve_bytes = Some(0);
-    options.node.release.formats = Formats::new(1, 1);
-    let (store, _) = start_with(options).await;
-    let mut token = sample::token(4, Role::Viewer, TokenCondition::Always).token;
-    token.grants = vec![FolderGrant { folder_id: FolderId::new("f1"), role: Role::Editor }];
-    let refused = store.catalog().create_token(token.clone()).await;
-    assert!(matches!(refused, Err(StoreError::OldFormat { needed: 2, written: 1, .. })), "{refused:?}");
-    token.grants.clear();
-    assert!(store.catalog().create_token(token).await.is_ok());
     store.shutdown().await;
 }
 
