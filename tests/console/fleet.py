@@ -431,7 +431,6 @@ def certificate_rules_and_warnings():
         browser.says("must be a regular expression")
         browser.write("Pattern", "(.+) ATECC")
         browser.named("input", "Also renew registered certificates", lambda box: box.click())
-        browser.named("input", "Strict checks", lambda box: box.click())
         submit(browser, "Add")
         closed(browser)
         browser.says("(.+) ATECC")

@@ -152,9 +152,17 @@ struct Answer {
 impl Answer {
     async fn expect_from(&self, api: &Api) {
         let Self { method, request, answer } = self;
+        let mut answer = answer.clone();
+        // The switch to format 11 makes monitoring private, and must change no other setting.
+        if answer["private_monitoring"] == false {
+            answer["private_monitoring"] = Value::Bool(true);
+            let is_private =
+                async || (call(api, method, request).await.ok()?["private_monitoring"] == true).then_some(());
+            eventually("monitoring is private", is_private).await;
+        }
         let found = call(api, method, request).await;
         let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
-        assert!(is_within(answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
+        assert!(is_within(&answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
     }
 }
 
