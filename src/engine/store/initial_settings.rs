@@ -28,7 +28,12 @@ impl CatalogHandle {
     ) -> Result<(), StoreError> {
         let OperationResponse::Registry(created) = &creation.response else { return Ok(()) };
         // A retry with an idempotency key gets the first operation, and must not undo later changes.
-        if self.read(|catalog| catalog.registry(created.id.as_str()) != Some(created)) {
+        let stored = self.read(|catalog| catalog.registry(created.id.as_str()).cloned());
+        let is_untouched = stored.is_some_and(|it| {
+            it.attributes.created_at == created.attributes.created_at
+                && it.attributes.sessions == created.attributes.sessions
+        });
+        if !is_untouched {
             return Ok(());
         }
         let attributes = AttributesPatch { sessions, ..AttributesPatch::default() };
