@@ -38,6 +38,11 @@ pub(crate) fn check_topic_list(
         let entries: Vec<_> = supplied.skipped.iter().map(String::as_str).collect();
         checks.push(passed("skipped", format!("only custom topics can be listed: {}", entries.join(", "))));
     }
+    if !supplied.missing.is_empty() {
+        let paths: Vec<_> = supplied.missing.iter().map(|it| it.as_str()).collect();
+        let text = format!("topics_from names {}, which this login does not have", paths.join(", "));
+        checks.push(passed("missing", text));
+    }
     let is_listed = |ceiling: Ceiling<'_>| matches!(ceiling, Ceiling::Listed(_));
     if !Action::ALL.into_iter().any(|action| rights.ceilings(action).any(is_listed)) {
         let text = "no rule for this client has {listed}, so the list neither grants nor restricts anything";
@@ -45,7 +50,13 @@ pub(crate) fn check_topic_list(
     }
     for action in Action::ALL {
         let granted: Vec<_> = rights.list(action).map(|right| describe(&right)).collect();
-        let text = if granted.is_empty() { "no rule grants a topic".to_owned() } else { granted.join("; ") };
+        let text = match granted.is_empty() {
+            true if rights.ceilings(action).any(is_listed) => {
+                "no listed filter is within a rule's {listed} pattern".to_owned()
+            }
+            true => "no rule grants a topic".to_owned(),
+            false => granted.join("; "),
+        };
         checks.push(passed(action.as_str(), text));
     }
     checks

@@ -137,6 +137,8 @@ pub struct SuppliedTopics {
     pub list: TopicList,
     /// The entries that start with `$`. Only custom topics can be listed.
     pub skipped: BTreeSet<String>,
+    /// The paths of each direction for which the login has none of the claims.
+    pub missing: BTreeSet<SmolStr>,
 }
 
 /// Why a login is rejected for its topic list. The error quotes claims, so only an admin may see it.
@@ -196,7 +198,10 @@ impl TopicSources {
         if bytes > LISTED_BYTES_MAX {
             return Err(TopicListError::TooLong { bytes });
         }
-        Ok(SuppliedTopics { list: TopicList::from_checked(publish, subscribe), skipped })
+        let directions = [&self.publish, &self.subscribe].into_iter();
+        let absent = directions.filter(|paths| paths.iter().all(|path| claims.get(path).is_none()));
+        let missing = absent.flatten().cloned().collect();
+        Ok(SuppliedTopics { list: TopicList::from_checked(publish, subscribe), skipped, missing })
     }
 }
 

@@ -34,8 +34,10 @@ fn filters_are_merged_and_built_in_topics_are_skipped() {
     assert_eq!(found.list.reduced_to_publish("a/x"), TopicList::from_checked(["a/+"], []));
     assert_ne!(TopicList::from_checked(["a"], []), TopicList::from_checked([], ["a"]));
     for empty in [json!(null), json!({}), json!([]), json!({"pub": []})] {
-        assert_eq!(read(&empty), Ok(SuppliedTopics::default()), "{empty}");
+        assert_eq!(read(&empty).map(|it| it.list), Ok(TopicList::default()), "{empty}");
     }
+    assert!(found.missing.is_empty());
+    assert_eq!(Vec::from_iter(read(&json!({"pub": []})).unwrap().missing), ["acl.all", "acl.sub"]);
 }
 
 #[test]
