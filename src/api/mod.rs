@@ -15,7 +15,7 @@
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
-//! * [`revivals`] describes the deleted devices and credentials that a file brings back.
+//! * [`revivals`] describes the deleted devices and credentials that a file lists.
 //! * [`crl`] verifies and stores certificate revocation lists.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!

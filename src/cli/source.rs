@@ -2,6 +2,7 @@
 //! and passwords of one source from all others.
 
 use crate::registry_settings::RegistrySettings;
+use crate::session_settings::GivenSessionSettings;
 
 /// The label with the name of the source that a device comes from.
 pub const SOURCE_LABEL: &str = "import-source";
@@ -30,6 +31,9 @@ pub struct ImportSource {
     pub complete: Vec<SourcePart>,
     /// The settings that the registry gets if `apply` creates it. An existing registry keeps its own.
     pub new_registry: RegistrySettings,
+    /// The session settings of a registry or broker that `apply` creates. Only `apply` fills this in: an import has
+    /// them in its registry or broker.
+    pub new_sessions: GivenSessionSettings,
 }
 
 /// A kind of data that a source may list in full.

@@ -71,7 +71,7 @@ fn the_same_export_gives_the_same_files_however_often() {
 
     let fleet = fs::read_to_string(out.join("fleet.yaml")).unwrap();
     let expected = format!(
-        "registries:\n  - id: {REGISTRY}\n    name: plant-7\n    folder: b1g\n    session_expiry: 0\n    source:\n      name: yandex\n      complete:\n        - topic_aliases\n    devices_from:\n      - devices.jsonl\n"
+        "registries:\n  - id: {REGISTRY}\n    name: plant-7\n    folder: b1g\n    source:\n      name: yandex\n      complete:\n        - topic_aliases\n      new_registry:\n        reject_expired_certificates: false\n        private_monitoring: false\n        strict_topics: false\n        session_expiry: 0\n    devices_from:\n      - devices.jsonl\n"
     );
     assert_eq!(fleet, expected);
     let devices = fs::read_to_string(out.join("devices.jsonl")).unwrap();

@@ -532,7 +532,7 @@ def import_of_a_deleted_device():
         browser.press("Import")
         (folder / "stock.csv").write_text(table)
         browser.named("input", "CSV file").send_keys(str(folder / "stock.csv"))
-        browser.says('"stolen" was deleted at')
+        browser.says('skipping device "stolen", because it was deleted at')
     # An editor of another folder learns nothing about the registry.
     grants = [{"folderId": "other", "role": "EDITOR"}]
     token = call("POST", "/rookery/v1/tokens", {"name": "other", "grants": grants})["secret"]

@@ -287,6 +287,7 @@ cases!(revocation {
     a_certificate_that_is_known_only_by_its_digest,
     old_lists_and_holds,
     in_a_protected_context,
+    an_export_carries_revocations,
     two_cas_with_one_subject,
     only_a_global_admin_undoes_a_revocation,
     an_outdated_list_locks_out_no_registered_device,

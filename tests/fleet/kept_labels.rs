@@ -60,18 +60,36 @@ fn kept_labels_stay_present_or_absent_for_yaml_csv_and_imports() {
     assert_eq!(labels(&site, "lamp")["owner"], "alice");
 }
 
-/// An older export returned a removed user to a home without a warning.
+/// An unchanged file returned a sold lamp to its seller, and a removed user to a home.
 #[test]
-fn a_changed_access_label_is_reported_with_its_old_value() {
+fn a_label_that_decides_access_changes_only_if_the_file_says_who_owns_it() {
     let site = site_after_a_sale();
-    let output = site.must("apply -f fleet.yaml");
+    site.write("export.yaml", &site.export());
+    let (code, _, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
+    assert_eq!(code, 1, "{stderr}");
     for expected in [
-        "lamp: label owner removed (was \"alice\"): this changes which applications",
-        "lodger: label home: h1 (was not set): this changes what the application",
-        "--keep-labels plan",
+        "lamp: skipping \"label owner removed\", because it would change which applications",
+        "lodger: skipping \"label home: h1\", because it would change what the application",
+        "`kept_labels: [home, owner, plan]`",
     ] {
-        assert!(output.contains(expected), "{output}");
+        assert!(stderr.contains(expected), "{stderr}");
     }
-    assert!(!output.contains("theme"), "no rule reads that label of a user: {output}");
+    assert_eq!(labels(&site, "lamp"), json!({"model": "a60", "owner": "alice"}));
+    assert_eq!(labels(&site, "lodger"), json!({"theme": "dark"}), "no rule reads that label of a user");
+    let plan = site.json(&["apply", "-f", "fleet.yaml", "--dry-run"]);
+    assert_eq!(plan["skipped_labels"][0], json!({"resource": "device homes/lamp", "label": "owner"}));
+
+    site.must("device add-labels lamp --labels owner=bob");
+    site.must("apply -f export.yaml");
+    assert_eq!(labels(&site, "lamp")["owner"], "bob", "an export keeps these labels");
+
+    let keeping = |keys: &str| site.write("keeping.yaml", &format!("{FLEET}    kept_labels: [{keys}]\n"));
+    keeping("owner");
+    site.must("apply -f keeping.yaml --keep-labels home");
+    assert_eq!(labels(&site, "lamp")["owner"], "bob");
+    assert_eq!(labels(&site, "lodger"), json!({"plan": "paid", "theme": "dark"}));
+    site.apply(&keeping(""));
     assert_eq!(labels(&site, "lamp"), json!({"model": "a60"}));
+    keeping("label.owner");
+    assert!(site.fails("apply -f keeping.yaml").contains("kept_labels: "));
 }

@@ -18,6 +18,7 @@ mod revivals;
 mod sessions;
 mod shared_usernames;
 mod silent_after;
+mod topic_lists;
 mod topic_settings;
 mod workers;
 

@@ -24,12 +24,9 @@ fn entry<'a>(id: &str, certificate: &'a Certificate) -> Entry<'a> {
     Entry { id: id.to_owned(), certificates: vec![certificate], has_password: false }
 }
 
-/// `--keep-labels` waits for the data format that records pruned devices.
 fn new_site() -> Site {
     let site = Site::new();
     site.write("secret", PASSWORD);
-    site.write("first.yaml", "registries: [{name: first}]\n");
-    site.must("apply -f first.yaml --keep-labels owner");
     site
 }
 
@@ -88,49 +85,28 @@ impl<'a> Registry<'a> {
 
 /// `apply` skipped the old certificates, pruned the new ones, and exited with 0.
 #[test]
-fn a_reverted_file_keeps_current_credentials_and_names_the_way_back() {
-    let (site, pool) = (new_site(), [(); 6].map(|()| certificates::p256()));
+fn a_reverted_file_brings_back_what_was_pruned_but_nothing_that_was_deleted() {
+    let (site, pool) = (new_site(), [(); 8].map(|()| certificates::p256()));
     let registry = Registry::new(&site, "plant", true);
-    let old = [entry("rotated", &pool[0]), entry("dropped", &pool[1]), entry("stolen", &pool[2])];
-    let new = [entry("rotated", &pool[3]), entry("added", &pool[4]), entry("stolen", &pool[5])];
+    let entries = |ids: [&str; 4], first| [0, 1, 2, 3].map(|it| entry(ids[it], &pool[first + it]));
+    let old = entries(["rotated", "dropped", "stolen", "leaked"], 0);
+    let new = entries(["rotated", "added", "stolen", "leaked"], 4);
     registry.must_apply(&old, &[]);
+    site.must(&format!(
+        "device certificate delete --fingerprint {} --device-id leaked",
+        pool[3].fingerprint()
+    ));
     registry.must_apply(&new, &[]);
     site.must("device delete --id stolen --yes");
 
     // The last run has nothing left to change, and must still fail.
-    for flags in [&["--dry-run"][..], &[], &[]] {
+    for (flags, expected) in [(&["--dry-run"][..], 3), (&[], 1), (&[], 1)] {
         let (code, stderr) = registry.apply(&old, flags);
-        assert!(code == 1 && stderr.contains("only revoked certificates for 2 devices"), "{stderr}");
-        let caution = "--restore-revoked would also restore certificate";
-        assert_eq!(stderr.matches(caution).count(), 1, "{stderr}");
-        assert!(stderr.contains(&format!("{caution} {}", pool[2].fingerprint())), "{stderr}");
+        assert_eq!((code, stderr.matches("warning: skipping").count()), (expected, 2), "{stderr}");
     }
-    assert_eq!(old.each_ref().map(|it| registry.admits(it)), [false; 3]);
-    assert_eq!(new.each_ref().map(|it| registry.admits(it)), [true, false, false]);
-    let revivals = &site.json(&["apply", "-f", "fleet.json"])["revivals"];
-    assert_eq!([0, 1, 2].map(|it| revivals[it]["leaves_no_credential"] == true), [true, true, false]);
-
-    registry.must_apply(&old[..2], &["--restore-revoked"]);
-    assert_eq!(old.each_ref().map(|it| registry.admits(it)), [true, true, false]);
-    assert!(!registry.admits(&new[0]));
-}
-
-#[test]
-fn an_explicit_deletion_or_another_credential_causes_only_a_warning() {
-    let (site, pool) = (new_site(), [(); 4].map(|()| certificates::p256()));
-    let registry = Registry::new(&site, "plant", true);
-    let old = [entry("leaked", &pool[0]), Entry { has_password: true, ..entry("spare", &pool[1]) }];
-    let new = [entry("leaked", &pool[2]), entry("spare", &pool[3])];
-    registry.must_apply(&old, &[]);
-    site.must(&format!(
-        "device certificate delete --fingerprint {} --device-id leaked",
-        pool[0].fingerprint()
-    ));
-    registry.must_apply(&new, &[]);
-    let (code, stderr) = registry.apply(&old, &[]);
-    assert_eq!((code, stderr.matches("because it was revoked").count()), (0, 2), "{stderr}");
-    assert_eq!(old.each_ref().map(|it| registry.admits(it)), [false, true]);
-    assert_eq!(new.each_ref().map(|it| registry.admits(it)), [false; 2]);
+    assert_eq!(old.each_ref().map(|it| registry.admits(it)), [true, true, false, false]);
+    assert_eq!(new.each_ref().map(|it| registry.admits(it)), [false; 4]);
+    registry.must_apply(&old[..2], &[]);
 }
 
 /// Each of three devices is usually listed, with some of its two certificates. The last certificate can move.
@@ -152,7 +128,7 @@ fn revert_random_files(site: &Site, seed: u64, has_ca: bool) {
     let (registry, pool) = (Registry::new(site, &name, has_ca), [(); 7].map(|()| certificates::p256()));
     let mut random = StdRng::seed_from_u64(seed);
     let [first, second] = [(); 2].map(|()| random_file(&mut random, &name, &pool));
-    // A certificate cannot move from a device that the same run deletes, or that keeps its credentials.
+    // A certificate cannot move from a device that the same run deletes.
     let is_conflict =
         |stderr: &str| stderr.contains(&pool[6].fingerprint()) && stderr.contains("nothing was changed");
     registry.must_apply(&first, &[]);
@@ -165,21 +141,7 @@ fn revert_random_files(site: &Site, seed: u64, has_ca: bool) {
         assert!(code == 1 && second.iter().all(|it| registry.admits(it)), "{name}: {stderr}");
         return;
     }
-    let rejected: Vec<_> = first.iter().filter(|it| !registry.admits(it)).collect();
-    assert_eq!(code, i32::from(!rejected.is_empty()), "{name}: {stderr}");
-    for device in &rejected {
-        let error = stderr.lines().last().unwrap_or_default();
-        assert!(
-            has_ca && error.contains(&device.id) && error.contains("--restore-revoked"),
-            "{name}: {stderr}"
-        );
-        let current = second.iter().find(|it| it.id == device.id);
-        assert!(current.is_none_or(|it| registry.admits(it)), "{} lost its credentials", device.id);
-    }
-    if code != 0 {
-        registry.must_apply(&first, &["--restore-revoked"]);
-        assert!(first.iter().all(|it| registry.admits(it)), "{name}");
-    }
+    assert!(code == 0 && first.iter().all(|it| registry.admits(it)), "{name}: {stderr}");
 }
 
 #[test]

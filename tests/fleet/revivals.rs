@@ -11,7 +11,7 @@ use tonic::Code;
 
 use crate::{PASSWORD, Site, devices};
 
-/// A node with this fleet. `--no-revive` waits for the data format that records the names of deleted devices.
+/// A node with this fleet.
 fn site_with(fleet: &str) -> Site {
     let site = Site::new();
     site.write("secret", PASSWORD);
@@ -36,27 +36,43 @@ fn site_with_unapplied_ca(certificate_pem: &str) -> Site {
     site
 }
 
-/// `apply` let a stolen device back in, and printed only "2 created".
+/// `apply` let a stolen device back in, and exited with 0.
 #[test]
-fn a_deleted_device_is_named_and_no_revive_changes_nothing() {
-    let site = site_with("registries: [{name: shop, devices: [{name: stolen}]}]\n");
+fn a_deleted_device_is_skipped_until_it_is_restored_by_name() {
+    let site = site_with("registries: [{name: shop, devices: [{name: stolen}, {name: repaired}]}]\n");
     site.must("device delete stolen --yes");
-    site.write("fleet.yaml", "registries: [{name: shop, devices: [{name: new}, {name: stolen}]}]\n");
-    let warning = "device \"stolen\" was deleted at 2";
+    site.must("device delete repaired --yes");
+    let devices = "[{name: new}, {name: stolen}, {name: repaired}]";
+    site.write("fleet.yaml", &format!("registries: [{{name: shop, devices: {devices}}}]\n"));
+    let warning = "skipping device \"stolen\", because it was deleted at 2";
     let (code, _, stderr) = site.run(&["apply", "-f", "fleet.yaml", "--dry-run"]);
-    assert!(code == 3 && stderr.contains(warning) && stderr.contains("--no-revive"), "{stderr}");
+    assert!(code == 3 && stderr.contains(warning) && stderr.contains("will exit with 1"), "{stderr}");
     let stderr = site.fails("apply -f fleet.yaml --no-revive");
-    assert!(stderr.contains(warning) && stderr.contains("nothing was changed"), "{stderr}");
+    assert!(stderr.contains("\"stolen\" was deleted") && stderr.contains("nothing was changed"), "{stderr}");
     assert!(!site.export().contains("name: new"));
 
-    let (code, stdout, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
-    assert_eq!((code, stdout.as_str()), (0, "2 created; 1 is up to date\n"));
-    assert_eq!(stderr.matches(warning).count(), 1, "{stderr}");
-    assert_eq!(site.must("apply -f fleet.yaml --no-revive"), "nothing changes: 3 are up to date\n");
+    for summary in ["1 created; 1 is up to date\n", "nothing changes: 2 are up to date\n"] {
+        let (code, stdout, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
+        assert_eq!((code, stdout.as_str(), stderr.matches(warning).count()), (1, summary, 1), "{stderr}");
+        assert!(stderr.contains("--restore-revoked=NAME"), "{stderr}");
+    }
+    site.must("apply -f fleet.yaml --dry-run");
+
+    for name in ["", "repaird"] {
+        assert!(
+            site.fails(&format!("apply -f fleet.yaml --restore-revoked={name}"))
+                .contains("--restore-revoked")
+        );
+    }
+    assert!(site.fails("apply -f fleet.yaml --restore-revoked=shop/repaired").contains(warning));
+    let export = site.export();
+    assert!(export.contains("name: repaired") && !export.contains("name: stolen"), "{export}");
+    site.must("apply -f fleet.yaml --restore-revoked");
+    assert_eq!(site.must("apply -f fleet.yaml --no-revive"), "nothing changes: 4 are up to date\n");
 }
 
 #[test]
-fn a_deleted_password_is_named_unless_it_is_generated_or_was_rotated() {
+fn a_deleted_password_is_skipped_unless_it_is_generated_or_was_rotated() {
     let fleet = |name: &str| {
         let passwords = format!("{{{name}: {{file: secret}}, spare: {{generate: true}}}}");
         format!("registries: [{{name: shop, devices: [{{id: pump, passwords: {passwords}}}]}}]\n")
@@ -69,13 +85,16 @@ fn a_deleted_password_is_named_unless_it_is_generated_or_was_rotated() {
         assert!(!output.contains("was deleted"), "{output}");
     }
     site.must("device password delete --password-id blue --device-id pump");
-    let output = site.must("apply -f fleet.yaml");
-    assert!(output.contains("warning: password blue of device \"pump\" was deleted at"), "{output}");
+    let stderr = site.fails("apply -f fleet.yaml");
+    assert!(stderr.contains("skipping password blue of device \"pump\", because it was deleted"), "{stderr}");
+    assert!(!site.export().contains("blue"));
+    site.must("apply -f fleet.yaml --restore-revoked=pump");
+    assert!(site.export().contains("blue"));
 }
 
 #[test]
-fn a_fleet_that_is_deleted_and_applied_again_gets_one_summary() {
-    let site = site_with("registries: [{name: shop}]\n");
+fn a_fleet_that_is_pruned_and_applied_again_gets_one_summary() {
+    let site = site_with("registries: [{name: shop, devices: []}]\n");
     site.write("devices.jsonl", &devices(30));
     site.write("all.yaml", "registries: [{name: shop, devices_from: [devices.jsonl]}]\n");
     site.apply("all.yaml");
@@ -103,13 +122,13 @@ fn a_revoked_certificate_stays_revoked_until_it_is_added_explicitly() {
     site.must("apply -f fleet.yaml --no-revive");
     let fingerprint = certificate.fingerprint();
     site.must(&format!("device certificate delete --fingerprint {fingerprint} --device-id pump"));
-    let output = site.must("apply -f fleet.yaml --no-revive");
-    assert!(output.contains(&format!("warning: skipping certificate {fingerprint}")), "{output}");
+    let stderr = site.fails("apply -f fleet.yaml");
+    assert!(stderr.contains(&format!("warning: skipping certificate {fingerprint}")), "{stderr}");
 
     // The device comes back, but its certificate does not, even in a new registry with the same CA.
     site.must("device delete --id pump --yes");
     site.must("registry delete shop --yes");
-    assert!(site.must("apply -f fleet.yaml").contains("skipping certificate"));
+    assert!(site.fails("apply -f fleet.yaml").contains("skipping certificate"));
     assert_eq!(site.json(&["device", "certificate", "list", "--device-id", "pump"]), json!([]));
 
     site.must("device certificate add --certificate-file pump.pem --device-id pump");
@@ -129,8 +148,8 @@ fn a_recreated_fleet_with_a_ca_gets_its_certificates_back() {
     assert_eq!(held(), Some(1));
 
     site.must("device delete --id pump --yes");
-    assert!(site.must("apply -f fleet.yaml").contains("skipping certificate"));
-    assert_eq!(held(), Some(0));
+    assert!(site.fails("apply -f fleet.yaml").contains("skipping device"));
+    site.fails("device get --id pump");
     site.must("apply -f fleet.yaml --restore-revoked");
     assert_eq!(held(), Some(1));
 }
@@ -172,5 +191,5 @@ fn no_revive_in_the_api_checks_the_last_request_before_it_applies_the_first() {
     assert_eq!(apply(true, vec!["pump-0".to_owned()]).1, Code::Ok);
     assert!(site.export().contains("pump-0"));
     let (responses, _) = apply(false, vec!["stolen".to_owned()]);
-    assert_eq!(responses[0].revivals.len(), 1);
+    assert!(responses[0].revivals[0].is_skipped && !site.export().contains("stolen"), "{responses:?}");
 }

@@ -67,7 +67,8 @@ class Folder:
         rollout = {"registry": "plant", "config": {"speed": 2}}
         self.run(f"rollout start -f {write('update', rollout | {'name': 'update'})}")
         self.values["rollout_file"] = write("next", rollout | {"name": "next"})
-        self.values["empty_fleet_file"] = write("fleet", {"registries": [{"name": "plant", "folder": self.folder}]})
+        emptied = {"name": "plant", "folder": self.folder, "devices": [], "outputs": [], "passwords": {}}
+        self.values["empty_fleet_file"] = write("fleet", {"registries": [emptied]})
 
     def state(self):
         lines = ["export --only-folder {folder}", "registry yds-export list plant", "message list bus"]

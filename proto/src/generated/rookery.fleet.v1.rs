@@ -874,6 +874,13 @@ pub struct ApplyRequest {
     /// The IDs of the object's passwords whose values are newly generated, and so cannot be a deleted password.
     #[prost(string, repeated, tag = "50")]
     pub generated_passwords: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What `prune` may remove from the object. The default for a device is both kinds of credentials. For a registry or
+    /// broker, it is the kinds of which the call lists at least one item.
+    #[prost(message, optional, tag = "320")]
+    pub prune_scope: ::core::option::Option<PruneScope>,
+    /// As `ApplyOptions.restore_revoked`, for this object only.
+    #[prost(bool, tag = "321")]
+    pub restore_revoked: bool,
 }
 impl ::prost::Name for ApplyRequest {
     const NAME: &'static str = "ApplyRequest";
@@ -885,6 +892,28 @@ impl ::prost::Name for ApplyRequest {
         "type.googleapis.com/rookery.fleet.v1.ApplyRequest".into()
     }
 }
+/// The kinds of items that an object lists in full, even if it lists none.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PruneScope {
+    #[prost(bool, tag = "1")]
+    pub devices: bool,
+    #[prost(bool, tag = "2")]
+    pub outputs: bool,
+    #[prost(bool, tag = "3")]
+    pub certificates: bool,
+    #[prost(bool, tag = "4")]
+    pub passwords: bool,
+}
+impl ::prost::Name for PruneScope {
+    const NAME: &'static str = "PruneScope";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.PruneScope".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.PruneScope".into()
+    }
+}
 /// Options for all objects in the call.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyOptions {
@@ -892,8 +921,8 @@ pub struct ApplyOptions {
     #[prost(bool, tag = "1")]
     pub dry_run: bool,
     /// Removes credentials that an object does not list. After the last object, also removes the unlisted devices and
-    /// outputs of each listed registry or broker. Provisioned devices and certificates are kept. Fails with
-    /// FAILED_PRECONDITION if an output to remove still holds messages.
+    /// outputs of each listed registry or broker. See `ApplyRequest.prune_scope`. Provisioned devices and certificates are
+    /// kept. Fails with FAILED_PRECONDITION if an output to remove still holds messages.
     #[prost(bool, tag = "2")]
     pub prune: bool,
     /// The maximum number of devices, outputs and credentials to remove. Exceeding it fails the call with
@@ -903,7 +932,7 @@ pub struct ApplyOptions {
     /// The default folder for registries and brokers.
     #[prost(string, tag = "4")]
     pub folder_id: ::prost::alloc::string::String,
-    /// Rejects each object that would bring back a deleted device or credential, with the `field` `no_revive`. Except in a
+    /// Rejects each object that lists a deleted or pruned device or credential, with the `field` `no_revive`. Except in a
     /// dry run, the server first reads and checks all objects, up to 32 MiB. If it rejects one, it changes nothing and
     /// fails the call with FAILED_PRECONDITION.
     #[prost(bool, tag = "50")]
@@ -912,7 +941,7 @@ pub struct ApplyOptions {
     /// without a limit on their total size. It still rejects an object that was deleted after the dry run.
     #[prost(bool, tag = "51")]
     pub passed_dry_run: bool,
-    /// Adds the certificates that provisioning has recorded as revoked, instead of skipping them.
+    /// Adds the devices and credentials that were deleted, instead of skipping them.
     #[prost(bool, tag = "52")]
     pub restore_revoked: bool,
     /// Up to 64 label keys. On existing devices, these labels stay as they are, whether present or absent.
@@ -938,7 +967,7 @@ impl ::prost::Name for ApplyOptions {
 /// One registry, device, broker, output, issuer or authenticator.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FleetObject {
-    #[prost(oneof = "fleet_object::Object", tags = "1, 2, 3, 4, 150, 151")]
+    #[prost(oneof = "fleet_object::Object", tags = "1, 2, 3, 4, 150, 151, 320")]
     pub object: ::core::option::Option<fleet_object::Object>,
 }
 /// Nested message and enum types in `FleetObject`.
@@ -960,6 +989,9 @@ pub mod fleet_object {
         /// Replaced as a whole. Requires the global ADMIN role.
         #[prost(message, tag = "151")]
         Authenticator(super::super::super::identity::v1::Authenticator),
+        /// Belongs to the registry that follows. It has no position in the stream and no response of its own.
+        #[prost(message, tag = "320")]
+        Revocations(super::Revocations),
     }
 }
 impl ::prost::Name for FleetObject {
@@ -970,6 +1002,61 @@ impl ::prost::Name for FleetObject {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.FleetObject".into()
+    }
+}
+/// A part of the revocations that concern a registry. `Apply` stores them only if it creates the registry or adds a CA
+/// to it, and then requires the global ADMIN role. Binary values are in lower-case hex, and times in RFC 3339 format.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Revocations {
+    /// The digests of removed device certificates, which no CA of the registry provisions again.
+    #[prost(string, repeated, tag = "1")]
+    pub certificates: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names of deleted devices, which are not provisioned again until they are unblocked.
+    #[prost(string, repeated, tag = "2")]
+    pub blocked_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The PEM certificate of a CA. The remaining fields hold what its CRLs have stored.
+    #[prost(string, tag = "3")]
+    pub authority: ::prost::alloc::string::String,
+    /// Digests of the names under which the CA has signed CRLs.
+    #[prost(string, repeated, tag = "4")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Identifies the scope of a CRL.
+    #[prost(string, tag = "5")]
+    pub distribution_point: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub this_update: ::prost::alloc::string::String,
+    /// Empty if the CRL has no deadline.
+    #[prost(string, tag = "7")]
+    pub next_update: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "8")]
+    pub revoked_serial_numbers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "9")]
+    pub held_serial_numbers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Revocations {
+    const NAME: &'static str = "Revocations";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.Revocations".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.Revocations".into()
+    }
+}
+/// Up to 64 label keys.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LabelKeys {
+    #[prost(string, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for LabelKeys {
+    const NAME: &'static str = "LabelKeys";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.LabelKeys".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.LabelKeys".into()
     }
 }
 /// A map that, if present, replaces the stored map.
@@ -1061,10 +1148,10 @@ pub struct Registry {
     /// The complete list of provisioning CAs. Adding or changing a CA requires the global ADMIN role.
     #[prost(message, optional, tag = "21")]
     pub authorities: ::core::option::Option<AuthorityList>,
-    /// Set by an export if CRLs are stored for one of the registry's CAs, or were stored in its folder. An export does not
-    /// contain them. `Apply` ignores this field.
-    #[prost(bool, tag = "122")]
-    pub omits_revocations: bool,
+    /// The labels that existing devices of this call keep, in addition to `ApplyOptions.keep_labels`. If neither is given,
+    /// changes of labels that decide access are skipped. An export lists those labels.
+    #[prost(message, optional, tag = "320")]
+    pub kept_labels: ::core::option::Option<LabelKeys>,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -1305,7 +1392,8 @@ impl ::prost::Name for LogOptions {
 /// The result for one object.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApplyResponse {
-    /// The object's position in the request stream, starting at 1. 0 for a pruned device or output.
+    /// The object's position in the request stream, starting at 1. 0 for a pruned device or output, and for
+    /// warnings about the registry `name` that depend on several objects.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(enumeration = "apply_response::Change", tag = "2")]
@@ -1357,9 +1445,13 @@ pub struct ApplyResponse {
     /// Effects on permissions that the author of the file may not intend.
     #[prost(string, repeated, tag = "250")]
     pub permission_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The deleted devices and credentials that the object brings back, and the revoked certificates that were skipped.
+    /// The deleted devices and credentials that the object lists. Treat a skipped one as a failure.
     #[prost(message, repeated, tag = "50")]
     pub revivals: ::prost::alloc::vec::Vec<Revival>,
+    /// The keys of the labels that were not changed, because they decide access. `permission_warnings` describes each.
+    /// Treat this as a failure.
+    #[prost(string, repeated, tag = "320")]
+    pub skipped_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -1423,30 +1515,25 @@ impl ::prost::Name for ApplyResponse {
 /// A device or credential that an object lists, although it was deleted from the same folder.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revival {
-    /// `device`, `certificate` or `password`. The credentials of a deleted device are not listed separately, unless they
-    /// are skipped.
+    /// `device`, `certificate` or `password`. The credentials of a skipped device are not listed, and those of a device
+    /// that comes back only if they are skipped.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The fingerprint of the certificate, or the ID of the password.
     #[prost(string, tag = "2")]
     pub credential: ::prost::alloc::string::String,
-    /// Absent if `is_skipped` is true.
+    /// Absent if the time is unknown.
     #[prost(message, optional, tag = "3")]
     pub deleted_at: ::core::option::Option<::prost_types::Timestamp>,
-    /// Whether the certificate was not added, because provisioning has recorded it as revoked.
+    /// Whether it was left out. Otherwise it comes back.
     #[prost(bool, tag = "4")]
     pub is_skipped: bool,
     /// The warning, in English.
     #[prost(string, tag = "5")]
     pub text: ::prost::alloc::string::String,
-    /// With `is_skipped`: whether the operation history shows that `prune` removed the certificate, alone or with its
-    /// device.
+    /// Whether it comes back because `prune` removed it, or because its registry or broker was deleted.
     #[prost(bool, tag = "6")]
     pub is_pruned: bool,
-    /// With `is_pruned`: whether the device is left with none of the object's credentials. The device then keeps its
-    /// current credentials despite `prune`, and the rest of the object is applied. Treat this as a failure.
-    #[prost(bool, tag = "7")]
-    pub leaves_no_credential: bool,
 }
 impl ::prost::Name for Revival {
     const NAME: &'static str = "Revival";
@@ -1597,9 +1684,9 @@ pub mod fleet_service_client {
                 .insert(GrpcMethod::new("rookery.fleet.v1.FleetService", "Apply"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Streams each registry followed by its outputs and devices, then each broker followed by its outputs. A global admin
-        /// who exports all folders also gets the issuers and authenticators. Applying the result to an empty server recreates
-        /// the fleet, except for secrets.
+        /// Streams each registry, preceded by its revocations and followed by its outputs and devices, then each broker
+        /// followed by its outputs. A global admin who exports all folders also gets the issuers and authenticators. Applying
+        /// the result to an empty server recreates the fleet, except for secrets.
         pub async fn export(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportRequest>,
@@ -1653,9 +1740,9 @@ pub mod fleet_service_server {
             >
             + Send
             + 'static;
-        /// Streams each registry followed by its outputs and devices, then each broker followed by its outputs. A global admin
-        /// who exports all folders also gets the issuers and authenticators. Applying the result to an empty server recreates
-        /// the fleet, except for secrets.
+        /// Streams each registry, preceded by its revocations and followed by its outputs and devices, then each broker
+        /// followed by its outputs. A global admin who exports all folders also gets the issuers and authenticators. Applying
+        /// the result to an empty server recreates the fleet, except for secrets.
         fn export(
             &self,
             request: Request<super::ExportRequest>,

@@ -1452,7 +1452,7 @@ impl ::prost::Name for RegisteredCertificate {
 pub struct OnboardingChange {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    #[prost(oneof = "onboarding_change::Step", tags = "2, 3, 4, 5, 160")]
+    #[prost(oneof = "onboarding_change::Step", tags = "2, 3, 4, 5, 160, 320")]
     pub step: ::core::option::Option<onboarding_change::Step>,
 }
 /// Nested message and enum types in `OnboardingChange`.
@@ -1472,6 +1472,9 @@ pub mod onboarding_change {
         /// From format 4 on.
         #[prost(message, tag = "160")]
         AdmitExternal(super::ExternalApplicant),
+        /// From format 11 on.
+        #[prost(message, tag = "320")]
+        Block(super::ProvisioningBlocks),
     }
 }
 impl ::prost::Name for OnboardingChange {
@@ -1482,6 +1485,25 @@ impl ::prost::Name for OnboardingChange {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.OnboardingChange".into()
+    }
+}
+/// Certificates and names that provisioning rejects, from an export.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProvisioningBlocks {
+    /// The digests of the signed parts.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub certificates: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ProvisioningBlocks {
+    const NAME: &'static str = "ProvisioningBlocks";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.ProvisioningBlocks".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.ProvisioningBlocks".into()
     }
 }
 /// A device that an issuer or authenticator has vouched for.
@@ -4855,6 +4877,11 @@ pub struct PutCredentials {
     /// Whether to remove unlisted credentials.
     #[prost(bool, tag = "3")]
     pub is_all: bool,
+    /// With `is_all`: the kinds that are not removed. From format 11 on.
+    #[prost(bool, tag = "320")]
+    pub keeps_certificates: bool,
+    #[prost(bool, tag = "321")]
+    pub keeps_passwords: bool,
 }
 impl ::prost::Name for PutCredentials {
     const NAME: &'static str = "PutCredentials";
@@ -5959,7 +5986,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 251, 170, 180, 211, 212, 213, 221"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 251, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6079,6 +6106,9 @@ pub mod snapshot_item {
         /// From format 9 on.
         #[prost(message, tag = "241")]
         RestorableCertificate(super::RestorableCertificate),
+        /// From format 11 on.
+        #[prost(message, tag = "320")]
+        Tombstone(super::Tombstone),
         /// From format 10 on.
         #[prost(message, tag = "251")]
         Revocations(super::RevocationBatch),
@@ -6416,6 +6446,27 @@ impl ::prost::Name for CertificatesAreClean {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.CertificatesAreClean".into()
+    }
+}
+/// A deleted device or credential whose operation has left the history.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tombstone {
+    #[prost(string, tag = "1")]
+    pub folder_id: ::prost::alloc::string::String,
+    /// A digest of what identifies it in a fleet file.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub deleted_at: u64,
+}
+impl ::prost::Name for Tombstone {
+    const NAME: &'static str = "Tombstone";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.Tombstone".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.Tombstone".into()
     }
 }
 /// A certificate of a deleted registry, which a fleet file may register again in this folder.

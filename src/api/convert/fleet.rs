@@ -9,7 +9,7 @@ use rookery_engine::domain::catalog::{
 };
 use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
-use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use rookery_engine::domain::name::{NAME_CHARACTERS_MAX, check_description, check_name};
 use rookery_engine::domain::refused_publish::RefusedPublish;
@@ -52,6 +52,8 @@ pub struct Context {
     pub is_prune: bool,
     /// The keys of the labels that existing devices keep.
     pub kept_labels: Vec<SmolStr>,
+    /// The `kept_labels` of [`Self::registry`].
+    pub registry_kept_labels: Option<Vec<SmolStr>>,
     /// Whether the caller may add CAs.
     pub is_administrator: bool,
     /// The ID for the next object if it has none and is created. If empty, an ID is generated.
@@ -85,13 +87,22 @@ impl Context {
             Object::Registry(registry) => self.registry(registry),
             Object::Device(device) => self.device(device),
             Object::Broker(broker) => self.broker(broker),
-            Object::Issuer(_) | Object::Authenticator(_) => {
+            Object::Issuer(_) | Object::Authenticator(_) | Object::Revocations(_) => {
                 Err(FieldViolation::new("object", "must be a registry, device or broker"))
             }
             Object::Output(_) => {
                 Err(FieldViolation::new("object", "an output must follow a registry or broker"))
             }
         }
+    }
+
+    /// Whether the caller has said which labels the devices of a registry keep.
+    pub fn states_kept_labels(&self, registry: &RegistryReference) -> bool {
+        !self.kept_labels.is_empty() || self.kept_labels_of(registry).is_some()
+    }
+
+    fn kept_labels_of(&self, registry: &RegistryReference) -> Option<&Vec<SmolStr>> {
+        self.registry_kept_labels.as_ref().filter(|_| self.registry.as_ref() == Some(registry))
     }
 
     fn registry(&mut self, registry: pb::Registry) -> Result<Parts, FieldViolation> {
@@ -102,6 +113,12 @@ impl Context {
             "" => RegistryReference::Name(folder_id.clone(), registry.name.as_str().into()),
             id => RegistryReference::Id(RegistryId::new(id)),
         });
+        self.registry_kept_labels = None;
+        if let Some(pb::LabelKeys { keys }) = &registry.kept_labels {
+            Labels::parse(keys.iter().map(|key| (key, "")))
+                .map_err(|error| FieldViolation::new("kept_labels", error))?;
+            self.registry_kept_labels = Some(keys.iter().map(SmolStr::new).collect());
+        }
         let log_options = registry.log.map(|log| log_options(log, &folder_id)).transpose()?;
         let authorities = registry.authorities.map(|list| self.authorities(&list)).transpose()?;
         let rules = registry.rules.map(|list| rules_of_request(&list.rules));
@@ -182,8 +199,10 @@ impl Context {
         let device_type =
             DeviceType::parse_optional(&device.r#type).map_err(|error| FieldViolation::new("type", error))?;
         let topic_aliases = device.topic_aliases.map(|aliases| topic_aliases(aliases.pairs));
+        let of_registry = self.kept_labels_of(&registry).into_iter().flatten();
+        let kept_labels = self.kept_labels.iter().chain(of_registry).cloned().collect();
         Ok((
-            PutAttributes { kept_labels: self.kept_labels.clone(), ..attributes },
+            PutAttributes { kept_labels, ..attributes },
             credentials,
             PutEntity::Device { registry, device_type, topic_aliases, disabled: device.disabled },
         ))
@@ -261,6 +280,7 @@ impl Context {
             certificates: certificates.into_iter().map(new_certificate).collect::<Result<_, _>>()?,
             passwords: passwords.iter().map(|it| self.password(it)).collect::<Result<_, _>>()?,
             is_all: self.is_prune,
+            kept_kind: None,
         };
         Ok((attributes, credentials))
     }
@@ -329,7 +349,7 @@ pub fn registry_to_pb(
     registry: &Registry,
     rules: &[Rule],
     authorities: &[Authority],
-    omits_revocations: bool,
+    access_labels: Vec<String>,
     credentials: Credentials,
 ) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
@@ -351,7 +371,10 @@ pub fn registry_to_pb(
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: Some(registry.attributes.sessions.reject_expired_certificates),
         disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates),
-        omits_revocations,
+        // Without the key, `apply` keeps these labels too.
+        kept_labels: (1..=LABELS_MAX)
+            .contains(&access_labels.len())
+            .then_some(pb::LabelKeys { keys: access_labels }),
         private_monitoring: Some(registry.attributes.sessions.topics.private_monitoring),
         strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),

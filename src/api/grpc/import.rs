@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, NewCertificate, Put, PutAttributes, PutCredentials, PutEntity, RegistryReference,
+    Catalog, NewCertificate, Put, PutAttributes, PutCredentials, PutEntity, RegistryReference, Revived,
 };
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::domain::id::{OperationId, RegistryId};
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use super::call::accept;
 use crate::api::device_csv;
 use crate::api::error::ApiError;
-use crate::api::revivals::describe;
+use crate::api::revivals::RemovedItems;
 use crate::api::validate::FieldViolation;
 
 /// Files that a node parses at once. Further calls are rejected, because each would hold its file while it waits.
@@ -59,7 +59,7 @@ impl ImportService for ImportApi {
             let _permit = permit;
             let mut parsed = device_csv::parse(&request.content, encoding);
             if let Some(registry) = registry {
-                warn_of_revivals(&mut parsed, &registry, &catalog);
+                skip_deleted(&mut parsed, &registry, &catalog);
             }
             parsed
         });
@@ -67,19 +67,22 @@ impl ImportService for ImportApi {
     }
 }
 
-/// Warns of the rows that bring back something deleted, and removes revoked certificates. These warnings come first,
+/// Removes deleted devices and certificates, and warns about them and about pruned ones. These warnings come first,
 /// because the console shows only the first few.
-fn warn_of_revivals(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, catalog: &Catalog) {
+fn skip_deleted(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, catalog: &Catalog) {
     let mut warnings = Vec::new();
-    for device in &mut parsed.devices {
+    parsed.devices.retain_mut(|device| {
         let put = put_of(device, registry);
-        let found = catalog.revivals(&put, put.at, &[]);
-        if !found.revoked.is_empty() {
+        let removed = RemovedItems::of(catalog, &put, put.at, &[]);
+        if !removed.deleted.is_empty() {
             device.certificate_pem.clear();
         }
         let line = device.line;
-        warnings.extend(describe(&put, &found).into_iter().map(|it| pb::CsvMessage { line, text: it.text }));
-    }
+        warnings.extend(
+            removed.describe(&put, true).into_iter().map(|it| pb::CsvMessage { line, text: it.text }),
+        );
+        !removed.is_deleted(&Revived::Device)
+    });
     warnings.append(&mut parsed.warnings);
     parsed.warnings = warnings;
 }

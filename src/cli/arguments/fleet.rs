@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use rookery_engine::domain::labels::{LabelError, Labels};
 
 use super::text::TextArguments;
@@ -19,7 +20,7 @@ Example (see docs/devices/fleet-files.md):
       devices:
         - {name: pump-1, certificates: [{file: certs/pump-1.pem}]}
 
-Exit codes: 0 success, 1 errors, 3 if --dry-run found changes.")]
+Exit codes: 0 success, 1 errors or skipped changes, 3 if --dry-run found changes.")]
 pub struct ApplyArguments {
     /// Fleet file (YAML or JSON), a directory of *.yaml files, or - for standard input
     #[arg(short = 'f', long, value_name = "PATH")]
@@ -27,20 +28,22 @@ pub struct ApplyArguments {
     /// Show the plan without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Also delete devices, outputs and credentials that are not in the file. Affects only registries, devices and
-    /// brokers that the file lists. If the file has `issuers` or `authenticators`, also deletes those that it omits
+    /// Also delete the devices, outputs, credentials, issuers and authenticators that the file omits. Affects only
+    /// kinds whose key the file has, such as `devices: []`, and the credentials of listed devices
     #[arg(long)]
     pub prune: bool,
     /// Change nothing if --prune would delete more than this many devices, outputs and credentials
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub deletions_max: u32,
-    /// Change nothing if the file would bring back a deleted device or credential [default: only warn]
+    /// Change nothing if the file lists a deleted or pruned device or credential
     #[arg(long)]
     pub no_revive: bool,
-    /// Also add the listed certificates that were revoked in a registry with a CA [default: skip them]
-    #[arg(long, conflicts_with = "no_revive")]
-    pub restore_revoked: bool,
-    /// Leave these labels of existing devices as they are, whether present or absent
+    /// Bring back the deleted devices and credentials that the file lists: all, or those of the named objects (ID, NAME
+    /// or REGISTRY/NAME) [default: skip them]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, require_equals = true)]
+    #[arg(value_parser = NonEmptyStringValueParser::new(), conflicts_with = "no_revive")]
+    pub restore_revoked: Option<Vec<String>>,
+    /// Leave these labels of existing devices as they are, in addition to `kept_labels`. The file sets all others
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = label_key)]
     pub keep_labels: Vec<String>,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner

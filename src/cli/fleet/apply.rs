@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
@@ -37,8 +38,13 @@ impl CommandContext {
                 }
             }
         }
+        let restored = arguments.restore_revoked.as_deref();
         if fleet.errors.count() == 0 {
             super::folders::check(&mut self.client, &fleet.objects).await?;
+            revivals::select_restored(&mut fleet.objects, restored.unwrap_or_default())?;
+            if fleet.objects.iter().any(Object::has_exceptions) {
+                self.client.require_feature(Feature::APPLY_EXCEPTIONS).await?;
+            }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
@@ -54,12 +60,16 @@ impl CommandContext {
             folder_id,
             no_revive: arguments.no_revive,
             passed_dry_run: false,
-            restore_revoked: arguments.restore_revoked,
+            restore_revoked: restored.is_some_and(<[String]>::is_empty),
             keep_labels: arguments.keep_labels.clone(),
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
+        // The previous release prunes the kinds that the file omits, too.
+        if arguments.prune && planned.removes_anything() && objects.iter().any(Object::omits_prunable_kind) {
+            self.client.require_feature(Feature::PARTIAL_PRUNING).await?;
+        }
         replaced.add_to(&mut planned);
         let ended = planned.ended.take();
         // A call that fails on `--deletions-max` has already returned the whole plan.
@@ -70,16 +80,20 @@ impl CommandContext {
             return Err(ended);
         }
         Box::pin(super::folders::check_identities(self, &objects, &planned.changes)).await?;
-        if planned.changes.is_empty() || arguments.dry_run {
-            if !arguments.dry_run {
-                report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
+        if arguments.dry_run {
+            // No failure, or a pipeline would stop before it applies the file's revocations.
+            if let Some(what) = planned.findings.skipped() {
+                note(&format!("warning: apply will exit with 1, because it skips {what}"));
             }
-            revivals::check_credentials(&planned.revivals)?;
             return Ok(if planned.changes.is_empty() {
                 ExitCode::SUCCESS
             } else {
                 ExitCode::from(WOULD_CHANGE)
             });
+        }
+        if planned.changes.is_empty() {
+            report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
+            return planned.findings.check().map(|()| ExitCode::SUCCESS);
         }
         if self.needs_approval() && (arguments.prune || planned.count(Change::Create) < planned.changes.len())
         {
@@ -87,12 +101,13 @@ impl CommandContext {
         }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
-        let planned_revivals = std::mem::take(&mut planned.revivals);
+        let mut findings = std::mem::take(&mut planned.findings);
         drop(planned);
         let options = pb::ApplyOptions { dry_run: false, passed_dry_run: true, ..options };
         let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
-        made.revivals = revivals::merge(planned_revivals, std::mem::take(&mut made.revivals));
+        findings.merge(std::mem::take(&mut made.findings), &objects, &fleet.errors);
+        made.findings = findings;
         secrets::note_unused(&mut fleet, &objects, &passwords, &made);
         if made.ended.is_none() && fleet.errors.count() == 0 {
             replaced.remove(&mut self.client).await?;
@@ -144,8 +159,9 @@ impl CommandContext {
                 format!("{refused} refused after passing the dry run: the fleet was changed concurrently");
             return Err(CliError::NotDone(text));
         }
-        report::summary(self.format, made, all - changed, &fleet.errors)?;
-        revivals::check_credentials(&made.revivals)?;
+        let unchanged = all.saturating_sub(changed + made.findings.skipped_devices());
+        report::summary(self.format, made, unchanged, &fleet.errors)?;
+        made.findings.check()?;
         Ok(ExitCode::SUCCESS)
     }
 

@@ -19,7 +19,7 @@ use crate::new_file::{NewFile, PRIVATE_MODE};
 use crate::output::progress::ProgressLine;
 use crate::output::settings::{registry_fields, session_fields};
 use crate::output::value::{Spelling, Value};
-use crate::output::{json, note, write_bytes, yaml};
+use crate::output::{json, write_bytes, yaml};
 use crate::registry_settings::RegistrySettings;
 use crate::resource_keys;
 use crate::session_settings::GivenSessionSettings;
@@ -45,10 +45,8 @@ impl CommandContext {
         let mut objects = self.client.export(request).await?;
         let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
         let (progress, mut count) = (ProgressLine::new(), 0);
-        let mut omits_revocations = false;
         while let Some(object) = objects.message().await.map_err(|status| self.client.failed(status))? {
             if let Some(object) = object.object {
-                omits_revocations |= matches!(&object, Message::Registry(it) if it.omits_revocations);
                 document.add(object)?;
             }
             count += 1;
@@ -62,13 +60,6 @@ impl CommandContext {
         document.end();
         output.write(&document.text)?;
         output.end()?;
-        drop(progress);
-        if omits_revocations {
-            note(
-                "warning: the export has no certificate revocation lists, so revoked certificates would be valid in \
-                 another cluster; store the lists there with `rookery registry authority revoke`, or restore a backup",
-            );
-        }
         Ok(())
     }
 }
@@ -142,17 +133,35 @@ struct Document {
     list: Option<List>,
     /// The last object, held back until all its outputs have arrived.
     held: Option<(List, Value, Vec<Value>)>,
+    /// The revocations of the next registry.
+    revocations: Vec<Value>,
     text: String,
 }
 
 impl Document {
     fn new(is_json: bool) -> Self {
-        Self { is_json, list: None, held: None, text: if is_json { "{".to_owned() } else { String::new() } }
+        Self {
+            is_json,
+            list: None,
+            held: None,
+            revocations: Vec::new(),
+            text: if is_json { "{".to_owned() } else { String::new() },
+        }
     }
 
     fn add(&mut self, object: Message) -> Result<(), CliError> {
         let (list, value) = match object {
-            Message::Registry(registry) => (List::Registries, registry_value(registry)),
+            Message::Registry(registry) => {
+                let mut value = registry_value(registry);
+                if !self.revocations.is_empty() {
+                    value.push("revocations", Value::List(std::mem::take(&mut self.revocations)));
+                }
+                (List::Registries, value)
+            }
+            Message::Revocations(part) => {
+                self.revocations.push(resource_keys::to_value(&part)?);
+                return Ok(());
+            }
             Message::Device(device) => (List::Devices, device_value(device)),
             Message::Broker(broker) => (List::Brokers, broker_value(broker)),
             Message::Issuer(issuer) => (List::Issuers, keys_value(&issuer)?),
@@ -238,6 +247,8 @@ fn registry_value(registry: pb::Registry) -> Value {
     ];
     fields.extend(sessions(registry.session_expiry_s, registry.device_queue, registry.backend_queue));
     fields.extend(registry_fields(&settings, Spelling::Snake).into_iter().map(Some));
+    let kept_labels = registry.kept_labels.map(|it| it.keys.into_iter().map(Value::Text).collect());
+    fields.push(kept_labels.map(|keys| ("kept_labels".to_owned(), Value::List(keys))));
     fields.push(registry.rules.map(rules));
     fields.push(registry.authorities.and_then(authorities));
     fields.extend(credentials(registry.certificates, registry.passwords));

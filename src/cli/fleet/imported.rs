@@ -23,6 +23,7 @@ use super::results::{ApplyResults, ObjectResult};
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{counted, note};
+use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, PASSWORD_NAME, RIGHTS_LABEL, RULE_NOTE, SOURCE_LABEL, SourcePart};
 
 /// Maximum number of devices to name in an error.
@@ -53,19 +54,30 @@ pub(super) async fn compare(
     is_prune: bool,
 ) -> Result<ReplacedPasswords, CliError> {
     let mut replaced = ReplacedPasswords::default();
-    let mut folders: HashMap<String, Vec<(pb::Registry, Vec<pb::Device>)>> = HashMap::new();
+    let mut folders: HashMap<String, StoredFolder> = HashMap::new();
     let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
-        let Some(Message::Registry(wanted)) = fleet.objects[position].message.other() else { continue };
-        let folder =
-            if wanted.folder_id.is_empty() { client.folder_id().await? } else { wanted.folder_id.clone() };
-        if !folders.contains_key(&folder) {
-            folders.insert(folder.clone(), registries(client, &folder).await?);
-        }
-        let is_meant = |held: &pb::Registry| {
-            if wanted.id.is_empty() { held.name == wanted.name } else { held.id == wanted.id }
+        let (folder, id, name, is_broker) = match fleet.objects[position].message.other() {
+            Some(Message::Registry(it)) => (&it.folder_id, &it.id, &it.name, false),
+            Some(Message::Broker(it)) => (&it.folder_id, &it.id, &it.name, true),
+            _ => continue,
         };
-        let Some((registry, devices)) = folders[&folder].iter().find(|(held, _)| is_meant(held)) else {
+        let folder = if folder.is_empty() { client.folder_id().await? } else { folder.clone() };
+        if !folders.contains_key(&folder) {
+            folders.insert(folder.clone(), stored_folder(client, &folder).await?);
+        }
+        let is_meant =
+            |held_id: &str, held_name: &str| if id.is_empty() { held_name == name } else { held_id == id };
+        let StoredFolder { registries, brokers } = &folders[&folder];
+        if is_broker {
+            if !brokers.iter().any(|held| is_meant(&held.id, &held.name)) {
+                assume_sessions(&mut fleet.objects[position], source.new_sessions);
+            }
+            continue;
+        }
+        let Some((registry, devices)) = registries.iter().find(|(held, _)| is_meant(&held.id, &held.name))
+        else {
+            assume_sessions(&mut fleet.objects[position], source.new_sessions);
             imported_topics::assume(&mut fleet.objects[position], &source.new_registry);
             continue;
         };
@@ -94,22 +106,40 @@ pub(super) async fn compare(
     Ok(replaced)
 }
 
-/// The registries of a folder with their devices.
-async fn registries(
-    client: &mut Client,
-    folder: &str,
-) -> Result<Vec<(pb::Registry, Vec<pb::Device>)>, CliError> {
+/// Gives a new registry or broker the session settings that its file does not state. An existing one keeps its own,
+/// because a lower expiry or limit would delete queued messages.
+fn assume_sessions(object: &mut Object, new: GivenSessionSettings) {
+    let PackedMessage::Other(message) = &mut object.message else { return };
+    let (expiry_s, device_queue, backend_queue) = match &mut **message {
+        Message::Registry(it) => (&mut it.session_expiry_s, &mut it.device_queue, &mut it.backend_queue),
+        Message::Broker(it) => (&mut it.session_expiry_s, &mut it.device_queue, &mut it.backend_queue),
+        _ => return,
+    };
+    *expiry_s = expiry_s.or(new.expiry_s);
+    *device_queue = device_queue.or(new.device_queue);
+    *backend_queue = backend_queue.or(new.backend_queue);
+}
+
+/// The registries of a folder with their devices, and its brokers.
+struct StoredFolder {
+    registries: Vec<(pb::Registry, Vec<pb::Device>)>,
+    brokers: Vec<pb::Broker>,
+}
+
+async fn stored_folder(client: &mut Client, folder: &str) -> Result<StoredFolder, CliError> {
     let mut objects =
         client.export(pb::ExportRequest { folder_id: folder.to_owned(), ..Default::default() }).await?;
     let mut registries: Vec<(pb::Registry, Vec<pb::Device>)> = Vec::new();
+    let mut brokers = Vec::new();
     while let Some(object) = objects.message().await.map_err(|status| client.failed(status))? {
         match (object.object, registries.last_mut()) {
             (Some(Message::Registry(registry)), _) => registries.push((registry, Vec::new())),
             (Some(Message::Device(device)), Some((_, devices))) => devices.push(device),
+            (Some(Message::Broker(broker)), _) => brokers.push(broker),
             _ => {}
         }
     }
-    Ok(registries)
+    Ok(StoredFolder { registries, brokers })
 }
 
 impl SourceComparison<'_> {
@@ -134,6 +164,10 @@ impl SourceComparison<'_> {
             };
             if let Some(device) = found {
                 known.insert(device.id.as_str());
+                // A generated password must go when the source locks its device out.
+                let is_generated = |it: &pb::Password| it.id == PASSWORD_NAME;
+                object.prune_scope.passwords |=
+                    device.passwords.iter().any(is_generated) && !wanted.passwords.iter().any(is_generated);
                 self.device(&mut wanted, object.location, position, device, &held.id);
                 object.message = PackedMessage::new(Message::Device(wanted));
             }

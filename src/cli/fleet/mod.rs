@@ -4,7 +4,7 @@
 //! only the server can detect. The real run sends the changed objects, with the hashes of new passwords ([`secrets`]).
 //! [`results`] collects the results and [`report`] prints them. Registries written by `rookery import` first pass
 //! through [`imported`] and [`imported_topics`]. [`export`] writes fleet files, and [`preview`] tests an output without
-//! applying its file. [`revivals`] warns about deleted devices and credentials that a file brings back.
+//! applying its file. [`revivals`] reports what the server has skipped.
 //! [`folders`] checks that a file stays in the selected folder.
 
 mod apply;

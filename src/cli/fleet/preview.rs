@@ -42,7 +42,7 @@ impl CommandContext {
                     let meant = owner.clone().filter(|owner| is_meant(&arguments.output.owner, owner));
                     found.extend(meant.map(|owner| (owner, output)));
                 }
-                Message::Output(_) | Message::Device(_) | Message::Issuer(_) | Message::Authenticator(_) => {}
+                _ => {}
             }
         }
         let (owner, output) = match &found[..] {

@@ -6,7 +6,6 @@ use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{FileErrors, Object};
 use super::results::{ApplyResults, ObjectResult};
-use super::revivals::ObjectRevival;
 use crate::arguments::Format;
 use crate::error::CliError;
 use crate::output::extent::NAMED_MAX;
@@ -148,10 +147,7 @@ fn numbers(
         ("deleted".to_owned(), number(deleted)),
         ("mistakes".to_owned(), Value::List(told.collect())),
     ];
-    if !answers.revivals.is_empty() {
-        let revivals = answers.revivals.iter().map(ObjectRevival::to_value).collect();
-        fields.push(("revivals".to_owned(), Value::List(revivals)));
-    }
+    fields.extend(answers.findings.to_fields());
     fields.extend(more);
     Value::Object(fields)
 }

@@ -10,7 +10,7 @@ use rookery_engine::domain::plain_text::one_line;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{FleetFile, Object, PasswordLocation, Path};
-use super::revivals::{self, ObjectRevival};
+use super::revivals::Findings;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::note;
@@ -37,8 +37,7 @@ pub(super) struct ApplyResults {
     pub(super) changes: Vec<ObjectResult>,
     /// The number of objects that already match the file.
     pub(super) unchanged: usize,
-    /// The deleted devices and credentials that the file lists, in file order.
-    pub(super) revivals: Vec<ObjectRevival>,
+    pub(super) findings: Findings,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
@@ -58,6 +57,14 @@ impl ApplyResults {
     pub(super) fn count(&self, change: Change) -> usize {
         self.changes.iter().filter(|answer| answer.change == change).count()
     }
+
+    /// Whether a resource or a credential is removed.
+    pub(super) fn removes_anything(&self) -> bool {
+        let is_credential = |it: &String| {
+            it.ends_with(" removed") && (it.starts_with("password ") || it.starts_with("certificate "))
+        };
+        self.changes.iter().any(|it| it.change == Change::Delete || it.details.iter().any(is_credential))
+    }
 }
 
 /// Sends the objects at the indexes in `order` and collects the results. Records rejections as errors in `fleet`.
@@ -74,7 +81,14 @@ pub(super) async fn call(
     let (count, order) = (order.len(), Arc::new(order));
     let first = pb::ApplyRequest { options: Some(options), ..pb::ApplyRequest::default() };
     let (sent, numbers) = (Arc::clone(objects), Arc::clone(&order));
-    let rest = (0..count).map(move |number| request(&sent, numbers[number], &supplement));
+    let rest = (0..count).flat_map(move |number| {
+        let parts = sent[numbers[number]].revocations.iter().cloned().map(Message::Revocations);
+        let parts = parts.map(|part| Some(pb::FleetObject { object: Some(part) }));
+        let mut requests: Vec<_> =
+            parts.map(|object| pb::ApplyRequest { object, ..Default::default() }).collect();
+        requests.push(request(&sent, numbers[number], &supplement));
+        requests
+    });
     let requests = stream::iter(std::iter::once(first).chain(rest));
     let mut answered = client.apply(requests).await?;
     let (mut answers, mut refusals, progress) = (ApplyResults::default(), Vec::new(), ProgressLine::new());
@@ -94,7 +108,8 @@ pub(super) async fn call(
             done += 1;
             progress.show(what, done, count);
         }
-        if let Some(object) = object.filter(|_| is_dry_run) {
+        let shows_warnings = object.is_some_and(|it| answers.findings.add(it, &objects[it].title, &answer));
+        if let Some(object) = object.filter(|_| is_dry_run && shows_warnings) {
             // A server of release 0.10.0 repeats revivals as topic warnings.
             if answer.revivals.is_empty() {
                 warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
@@ -103,15 +118,11 @@ pub(super) async fn call(
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
             warn_of_permissions(fleet, &objects[object], &answer.permission_warnings);
         }
-        if let Some(object) = object {
-            // The real run adds only failures, which a concurrent `apply --prune` can cause.
-            let found = answer.revivals.iter().filter(|it| is_dry_run || it.leaves_no_credential).cloned();
-            let title = &objects[object].title;
-            answers.revivals.extend(found.map(|revival| ObjectRevival {
-                object,
-                title: title.clone(),
-                revival,
-            }));
+        if object.is_none() && answer.change() == Change::None {
+            for warning in answer.permission_warnings.iter().filter(|_| is_dry_run) {
+                note(&one_line(&format!("warning: registry {}: {warning}", answer.name)));
+            }
+            continue;
         }
         match (answer.change(), answer.error) {
             (_, Some(error)) => refusals.push(RejectedObject {
@@ -139,9 +150,10 @@ pub(super) async fn call(
     answers
         .changes
         .sort_by_cached_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
-    answers.revivals.sort_by_key(|it| it.object);
+    answers.findings.sort();
+    answers.unchanged = answers.unchanged.saturating_sub(answers.findings.skipped_devices());
     if is_dry_run {
-        revivals::warn(&answers.revivals, objects, &fleet.errors);
+        answers.findings.warn(objects, &fleet.errors);
     }
     note_refusals(fleet, objects, &answers, refusals);
     Ok(answers)
@@ -153,7 +165,7 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
         Some(Message::Registry(registry)) => &mut registry.passwords,
         Some(Message::Device(device)) => &mut device.passwords,
         Some(Message::Broker(broker)) => &mut broker.passwords,
-        Some(Message::Output(_) | Message::Issuer(_) | Message::Authenticator(_)) | None => &mut Vec::new(),
+        _ => &mut Vec::new(),
     };
     for (id, hash) in supplement.hashes.get(&index).into_iter().flatten() {
         for password in passwords.iter_mut().filter(|password| password.id == *id) {
@@ -163,7 +175,14 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
     let new_id = supplement.new_ids.get(&index).cloned().unwrap_or_default();
     let generated = objects[index].passwords.iter().filter(|it| it.source == PasswordLocation::Generate);
     let generated_passwords = generated.map(|it| it.id.clone()).collect();
-    pb::ApplyRequest { object: Some(object), new_id, generated_passwords, ..pb::ApplyRequest::default() }
+    pb::ApplyRequest {
+        object: Some(object),
+        new_id,
+        generated_passwords,
+        prune_scope: Some(objects[index].prune_scope),
+        restore_revoked: objects[index].restores_revoked,
+        options: None,
+    }
 }
 
 fn warn_of_topics(fleet: &FleetFile, output: &Object, warnings: &[String]) {

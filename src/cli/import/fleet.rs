@@ -54,7 +54,7 @@ pub struct ImportedSpace {
     pub log_group: String,
     /// The Yandex log folder ID; may be empty.
     pub log_folder: String,
-    /// Persistent session settings from the source.
+    /// Persistent session settings from the source. They apply only to a new registry or broker.
     pub sessions: GivenSessionSettings,
     /// The backend's certificates.
     pub certificates: Vec<ImportedCertificate>,
@@ -171,7 +171,8 @@ impl ImportedFleet {
             let parts = registry.source.complete.iter().map(|part| Value::Text(part.as_str().to_owned()));
             let mut source = WrittenFields::default();
             source.text("name", &registry.source.name).list("complete", parts.collect());
-            let settings = WrittenFields(registry_fields(&registry.source.new_registry, Spelling::Snake));
+            let mut settings = WrittenFields(registry_fields(&registry.source.new_registry, Spelling::Snake));
+            settings.0.extend(session_fields(registry.space.sessions, Spelling::Snake));
             source.object("new_registry", settings);
             fields
                 .object("source", source)
@@ -187,7 +188,16 @@ impl ImportedFleet {
         };
         let mut file = WrittenFields::default();
         file.list("registries", self.registries.iter().map(registry).collect());
-        let brokers = self.brokers.iter().map(|broker| broker.fields(&ImportSource::default()).finish());
+        let brokers = self.brokers.iter().map(|broker| {
+            let (mut fields, mut source) =
+                (broker.fields(&ImportSource::default()), WrittenFields::default());
+            source.object(
+                "new_broker",
+                WrittenFields(session_fields(broker.sessions, Spelling::Snake).collect()),
+            );
+            fields.object("source", source);
+            fields.finish()
+        });
         file.list("brokers", brokers.collect());
         file.finish()
     }
@@ -208,7 +218,6 @@ impl ImportedSpace {
         fields.text("id", &self.id).text("name", &self.name).text("folder", &self.folder);
         fields.text("description", &self.description).map("labels", &self.labels);
         fields.text("created_at", &self.created_at).flag("disabled", self.disabled);
-        fields.0.extend(session_fields(self.sessions, Spelling::Snake));
         let mut log = WrittenFields::default();
         log.text("level", &self.log_level).flag("off", self.log_off);
         log.text("group", &self.log_group).text("folder", &self.log_folder);

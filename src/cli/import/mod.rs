@@ -116,6 +116,7 @@ fn source_of(name: &str, complete: &[SourcePart]) -> Result<ImportSource, CliErr
             name: name.to_owned(),
             complete: complete.to_vec(),
             new_registry: RegistrySettings { strict_topics: Some(true), ..RegistrySettings::default() },
+            ..ImportSource::default()
         }),
         false => Err(CliError::Argument {
             flag: "--source",

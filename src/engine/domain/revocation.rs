@@ -3,7 +3,7 @@
 //! Revocations accumulate, because a CA drops expired certificates from its lists while Rookery may still accept them.
 //! Holds and dates belong to a distribution point, and follow its latest list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::{OrdMap, OrdSet};
 use sha2::{Digest as _, Sha256};
@@ -223,6 +223,29 @@ impl Revocations {
             .chain(dated.map(|(point, validity)| RevocationEdit::SetValidity(*point, *validity)))
     }
 
+    /// One list for each distribution point, which rebuild this state if they are [merged](Self::merged) with a
+    /// deadline. The first has all revocations. It is an undated list if an upload was interrupted before its dates.
+    pub fn lists(&self) -> Vec<RevocationList> {
+        let list = |distribution_point, validity: Option<&CrlValidity>| RevocationList {
+            distribution_point,
+            this_update_s: validity.map_or(0, |it| it.this_update_s),
+            next_update_s: validity.and_then(CrlValidity::deadline_s),
+            revoked: Vec::new(),
+            held: Vec::new(),
+        };
+        let mut lists: BTreeMap<_, _> =
+            self.validities.iter().map(|(point, it)| (*point, list(*point, Some(it)))).collect();
+        for (serial_number, point) in &self.holds {
+            lists.entry(*point).or_insert_with(|| list(*point, None)).held.push(*serial_number);
+        }
+        let mut lists: Vec<_> = lists.into_values().collect();
+        if lists.is_empty() {
+            lists.push(list(DistributionPoint::default(), None));
+        }
+        lists[0].revoked = self.revoked.iter().copied().collect();
+        lists
+    }
+
     /// The edits that rebuild this state.
     pub fn edits(&self) -> impl Iterator<Item = RevocationEdit> {
         let revoked = self.revoked.iter().map(|serial_number| RevocationEdit::Revoke(*serial_number));
@@ -289,6 +312,7 @@ mod tests {
             assert_eq!(stored(&lists), expected, "{order:?}");
             assert_eq!(expected.merged(&lists, true, 0).edits_since(&expected).count(), 0);
         }
+        assert_eq!(Revocations::default().merged(&expected.lists(), true, 0), expected);
     }
 
     #[test]

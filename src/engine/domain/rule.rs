@@ -141,6 +141,21 @@ impl Rule {
         self.patterns().filter_map(|pattern| Some(split_condition(pattern).1?.0))
     }
 
+    /// The keys of its own labels that decide what the rule grants to an application.
+    pub fn application_label_keys(&self) -> impl Iterator<Item = &str> {
+        let is_for_applications =
+            self.devices.get(TYPE).is_some_and(|it| it.parse().is_ok_and(DeviceType::is_application));
+        let of_selector = self.devices.keys().filter_map(|key| key.strip_prefix(LABEL));
+        let placeholders = self.publish.iter().chain(&self.subscribe).flat_map(|it| it.split('{').skip(1));
+        let of_entries = placeholders.filter_map(|it| Some(it.strip_prefix(LABEL)?.split_once('}')?.0));
+        of_selector.chain(of_entries).filter(move |_| is_for_applications)
+    }
+
+    /// Whether the rule can apply to a device of this type.
+    pub fn selects_type(&self, device_type: DeviceType) -> bool {
+        self.devices.get(TYPE).map_or(!device_type.is_application(), |it| it == device_type.as_str())
+    }
+
     /// Whether the value of a device's own label can change what the rule grants to that device.
     pub fn reads_label_of(&self, device: &DeviceAttributes<'_>, key: &str) -> bool {
         let could_apply = (!device.device_type.is_application() || self.devices.contains_key(TYPE))

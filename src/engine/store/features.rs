@@ -74,3 +74,13 @@ impl Feature {
     /// Bridges that remove the `$` of a `receive` filter on the remote side.
     pub const BUILT_IN_RECEIVE: Self = Self::since(FORMAT_11, "bridges with built-in topics in receive");
 }
+
+impl Feature {
+    /// Pruning only the kinds of items that a fleet file lists.
+    pub const PARTIAL_PRUNING: Self =
+        Self::since(FORMAT_11, "fleet files that prune only some kinds of items");
+    /// `kept_labels` in a fleet file, and names after `--restore-revoked`.
+    pub const APPLY_EXCEPTIONS: Self = Self::since(FORMAT_11, "kept_labels and --restore-revoked=NAME");
+    /// Loading the removed certificates and blocked names of an export.
+    pub const EXPORTED_REVOCATIONS: Self = Self::since(FORMAT_11, "revocations in fleet files");
+}

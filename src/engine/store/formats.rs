@@ -7,14 +7,14 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::catalog::{Change, Command, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::{Change, Command, ProvisioningChange, UpdateBroker, UpdateRegistry};
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_strictness];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_apply, of_settings, of_strictness];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -87,4 +87,13 @@ fn of_settings(command: &Command) -> Option<Feature> {
 /// The previous release cannot decode the command.
 fn of_strictness(command: &Command) -> Option<Feature> {
     matches!(command, Command::DecideStrictness(_)).then_some(Feature::STRICTNESS_DECISIONS)
+}
+
+/// The previous release would prune both kinds of credentials, and cannot decode exported revocations.
+fn of_apply(command: &Command) -> Option<Feature> {
+    match command {
+        Command::Put(put) if put.credentials.kept_kind.is_some() => Some(Feature::PARTIAL_PRUNING),
+        Command::ChangeOnboarding(_, ProvisioningChange::Block(_)) => Some(Feature::EXPORTED_REVOCATIONS),
+        _ => None,
+    }
 }

@@ -1,5 +1,7 @@
 """The operation history under memory pressure, and after its retention period."""
 
+import json
+
 import cycles
 from aged import DAY_S, AgedNode, AgingClock, aged_cluster, apply, memory_parts
 from certificates import authority
@@ -49,7 +51,8 @@ def gives_way_to_live_data(stage):
     assert any(DISCARDING in node.log.read_text() for node in nodes)
     assert RawClient.connected(small, "pump", version=5).try_publish("$me/device/state", size=10_000)
     until(lambda: len({operation_count(node) for node in nodes}) == 1, "all nodes keep the same history")
-    assert "was deleted at" in apply(first, registries=[{"id": "plant", "devices": [{"name": "stolen"}]}])
+    stale = stage.file("stale.json", json.dumps({"registries": [{"id": "plant", "devices": [{"name": "stolen"}]}]}))
+    assert "was deleted at" in first.run("apply", "-f", stale, code=1)
     until_whole(nodes)
 
 
@@ -73,5 +76,7 @@ def expires_but_a_registry_can_be_rebuilt(stage):
     let_history_expire()
     Api(node).call("POST", "nodes/n1:createSnapshot", {})
     node.stop()
-    apply(node.up(), registries=[site])
-    same([len(node.json("device", "certificate", "list", it["name"])) for it in devices], [0, 1])
+    printed = node.up().run("apply", "-f", stage.file("site.json", json.dumps({"registries": [site]})), code=1)
+    assert 'skipping device "stolen"' in printed, printed
+    same([it["name"] for it in node.json("export")["registries"][0]["devices"]], ["seasonal"])
+    same(len(node.json("device", "certificate", "list", "seasonal")), 1)

@@ -190,7 +190,7 @@ def permissions_apply_before_the_limit_of_stored_messages(stage):
     for device in ("pump", "pump-1"):
         homes.registry["devices"].append({"id": device, "name": f"new-{device}", "labels": {"owner": "bob"}})
     homes.registry["devices"][1]["labels"] = {}
-    homes.change()
+    homes.change(kept_labels=[])
     for device in ("d1", "d2", "d3", "d4", "pump", "pump-1"):
         homes.publish(f"$devices/{device}/state", device.encode(), device)
     for is_kept in (False, True):
@@ -307,12 +307,14 @@ def explanations(stage):
 def fleet_files_exports_and_backups(stage):
     homes = Homes(stage)
     homes.sell("d1", "bob")
-    for options, code in ((["--dry-run"], 3), ([], 0)):
+    for options, code in ((["--dry-run"], 0), ([], 1)):
         printed = homes.node.run("apply", "-f", homes.fleet(), *options, code=code)
         assert "owner" in printed and "warning" in printed.lower(), printed
-    # An outdated file restored a removed owner without a warning.
+    # An outdated file restored a removed owner.
     homes.node.run("device", "remove-labels", "d1", "--labels", "owner")
-    assert "have access" in homes.node.run("apply", "-f", homes.fleet())
+    assert "have access" in homes.node.run("apply", "-f", homes.fleet(), code=1)
+    same(homes.open("alice").try_subscribe("$devices/d1/state"), [False])
+    homes.change(kept_labels=[])
     # A user who had signed up under the name of a future device got its labels.
     homes.registry["devices"].append({"name": "mallory", "type": "user"})
     homes.change()

@@ -1,6 +1,7 @@
 """Certificate revocation lists (CRLs)."""
 
 import hashlib
+import json
 import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,7 @@ from rest import (
     INVALID_ARGUMENT,
     PERMISSION_DENIED,
     RESOURCE_EXHAUSTED,
+    Api,
     encoded,
     moment,
 )
@@ -204,7 +206,48 @@ def old_lists_and_holds(stage):
         fleet.connect(held)
         check_refused(fleet, gone, REVOKED)
         check_refused(fleet, later, REVOKED)
-    assert "no certificate revocation lists" in fleet.node.attempt("export").stderr
+
+
+def an_export_carries_revocations(stage):
+    """A meter that a CRL had revoked connected to the cluster that the fleet had moved to."""
+    fleet, ca = factory(stage)
+    names = ("honest", "revoked", "held", "deleted", "stripped", "paused")
+    honest, revoked, held, deleted, stripped, paused = (ca.issue(it) for it in names)
+    for certificate in (honest, revoked, deleted, stripped, paused):
+        fleet.connect(certificate)
+    revoke(fleet, ca.crl(revoked, held=[held], begins=-3))
+    fleet.delete(fleet.id_of("deleted"))
+    fleet.node.run("device", "certificate", "delete", "stripped", "--fingerprint", stripped.fingerprint)
+    # Disabling retires the certificate, but the device keeps it.
+    for command in ("disable", "enable"):
+        fleet.node.run("device", command, "paused")
+    summary, exported = stored(fleet), fleet.node.attempt("export").stdout
+    export = stage.file("export.yaml", exported)
+
+    fleet.node.stop()
+    fleet.node = node = Node(stage, "new").up()
+    fleet.api = Api(node)
+    damaged = stage.file("damaged.yaml", exported.replace("this_update: ", "this_update: 1 #"))
+    assert "revocations: this_update" in node.run("apply", "-f", damaged, code=1)
+    unsigned = {"registries": [{"name": "own", "revocations": [{"blocked_names": ["a"]}]}]}
+    editor = node.token("--role", "editor")
+    assert "all folders" in node.run("apply", "-f", stage.file("own.json", json.dumps(unsigned)), code=1, token=editor)
+    assert "revoked serial numbers: 2" in node.run("apply", "-f", export, "--dry-run", code=3)
+    node.run("apply", "-f", export)
+    same((stored(fleet), node.attempt("export").stdout), (summary, exported))
+    fleet.connect(honest)
+    fleet.connect(paused)
+    for certificate, code in ((revoked, REVOKED), (held, REVOKED), (stripped, None)):
+        check_refused(fleet, certificate, code)
+    repaired = ca.issue("deleted", begins=-1)
+    check_refused(fleet, repaired, "refused-blocked")
+
+    # Applying the file again undoes neither an unblock nor the release of a hold.
+    node.run("registry", "unblock", "deleted", "--registry-name", "plant")
+    revoke(fleet, ca.crl(revoked, begins=-2))
+    assert "nothing changes" in node.run("apply", "-f", export)
+    fleet.connect(repaired)
+    fleet.connect(held)
 
 
 def two_cas_with_one_subject(stage):

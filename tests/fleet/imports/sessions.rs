@@ -18,7 +18,10 @@ fn a_fleet_of_yandex_keeps_no_sessions_and_is_told_how_to() {
     assert!(report.contains("--session-expiry 7d"), "{report}");
     for kind in ["registry", "broker"] {
         assert_eq!(shown(&migration, &format!("{kind} get moved"))["session_expiry"], 0);
+        migration.must(&format!("{kind} update moved --session-expiry 7d"));
     }
+    // Applying the file again deleted the sessions that had been enabled since.
+    assert_eq!(migration.must("apply -f fleet"), "nothing changes: 2 are up to date\n");
 }
 
 #[test]
@@ -32,16 +35,18 @@ fn a_fleet_of_aws_keeps_sessions_for_an_hour() {
 #[test]
 fn the_limits_of_mosquitto_are_taken() {
     let migration = Migration::new("sessions-mosquitto");
-    migration.write("passwd", &format!("sessions-mosquitto:{HASH}\n"));
-    let imported = |options: &str| {
+    let imported = |name: &str, options: &str| {
+        migration.write("passwd", &format!("sessions-{name}:{HASH}\n"));
         migration.write("mosquitto.conf", &format!("password_file passwd\n{options}"));
-        migration.import("mosquitto --conf mosquitto.conf");
-        let registry = shown(&migration, "registry get fleet");
+        migration.import(&format!("mosquitto --conf mosquitto.conf --registry-name {name}"));
+        let registry = shown(&migration, &format!("registry get {name}"));
         (registry["session_expiry"].clone(), registry["device_queue"].clone())
     };
-    assert_eq!(imported(""), (json!("unlimited"), json!({"age": "unlimited"})));
-    let limited =
-        imported("persistent_client_expiration 2m\nmax_queued_messages 0\nmax_queued_bytes 1048576\n");
+    assert_eq!(imported("plain", ""), (json!("unlimited"), json!({"age": "unlimited"})));
+    let limited = imported(
+        "limited",
+        "persistent_client_expiration 2m\nmax_queued_messages 0\nmax_queued_bytes 1048576\n",
+    );
     assert_eq!(limited, (json!("60d"), json!({"messages": "unlimited", "bytes": "1MiB", "age": "60d"})));
 
     migration.write("mosquitto.conf", "password_file passwd\nmax_queued_messages many\n");

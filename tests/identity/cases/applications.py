@@ -35,7 +35,7 @@ def a_source_admits_only_its_own_type(stage):
 def only_labels_of_the_operator_meet_a_condition(stage):
     provider = Provider(stage)
     fleet = MqttFleet(stage, issuers=[issuer(provider, USERS, DEVICES)])
-    fleet.registry["rules"] = [BY_HOME]
+    fleet.registry |= {"rules": [BY_HOME], "kept_labels": []}
     fleet.registry["devices"][1]["labels"] = {"home": "riga"}
     fleet.apply(registries=[fleet.registry])
     riga, oslo, homeless = (fleet.connect(provider.token("alice", "app", home=it)) for it in ("riga", "oslo", None))

@@ -22,7 +22,7 @@ def far_reaching_changes(stage):
     before = folder.state()
     # The server refuses to prune an output with queued messages, so this file keeps the output.
     fleet = node.json("export")
-    del fleet["registries"][0]["devices"]
+    fleet["registries"][0]["devices"] = []
     folder.values["empty_fleet_file"] = stage.file("no-devices.json", json.dumps(fleet))
 
     def line(command):

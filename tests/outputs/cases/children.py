@@ -231,9 +231,11 @@ def what_operators_see(stage):
     node.run("apply", "-f", "exported", "--dry-run")
     lamp["labels"] = {"hub": "pump-2", "serves": "oslo", "colour": "red"}
     lamp["passwords"] = site.registry["passwords"]
-    warned = node.run("apply", "-f", site.fleet(**outputs))
+    warned = node.run("apply", "-f", site.fleet(**outputs), code=1)
     assert "which gateway may report" in warned and "which devices the gateway may report for" in warned, warned
-    assert "--keep-labels colour" not in warned
+    assert "`kept_labels: [hub, serves]`" in warned, warned
+    site.registry["kept_labels"] = []
+    node.run("apply", "-f", site.fleet(**outputs))
 
     # A device can move to its own connection, and back behind a gateway.
     site.connect("lamp-id").paho.disconnect()

@@ -4,7 +4,7 @@
 //! catalog. An object that is refused because of another entity, such as an alias that has yet to move, is retried
 //! after the rest.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,10 +16,11 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, Device, Mutation, Outcome, PageRequest, Put, PutChange, PutEntity, PutResult,
-    Rejection,
+    Catalog, Change, Command, Device, Mutation, Outcome, Put, PutChange, PutEntity, PutResult, Rejection,
 };
-use rookery_engine::domain::id::{FolderId, OperationId, RegistryId};
+use rookery_engine::domain::id::{FolderId, OperationId};
+use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
 use rookery_proto::google::rpc;
@@ -35,11 +36,14 @@ use super::defaults;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
-use super::screening::{RevivalPolicy, Screening};
+use super::prune::{self, ListedItems};
+use super::request::read;
+use super::revocations::PendingRevocations;
+use super::screening::{ObjectOptions, RevivalPolicy, Screening};
 use super::superseded;
 use super::target::PutTarget;
-use super::warnings::PermissionWarnings;
-use crate::api::convert::fleet::{Context, Parts};
+use super::warnings::{self, PermissionWarnings};
+use crate::api::convert::fleet::Context;
 use crate::api::convert::identity::{wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
 use crate::api::grpc::call::{Backend, run_blocking};
@@ -48,9 +52,6 @@ use rookery_engine::domain::token::ApiAction;
 
 /// Maximum number of commands in flight.
 const IN_FLIGHT_MAX: usize = 256;
-
-/// Maximum object size, in bytes. Fits the maximum credentials and aliases, and is half of the log's limit.
-const OBJECT_BYTES_MAX: usize = 512 * 1024;
 
 /// Maximum number of passes over conflicting objects. Each pass reverses the order, so that a long chain of names
 /// that shift by one is done in one pass.
@@ -62,8 +63,16 @@ const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) type Answers = mpsc::Sender<Result<pb::ApplyResponse, Status>>;
 
-/// An applied object: its command, its result, and the deleted devices and credentials that it lists.
-type AppliedPut = (Command, PutResult, Vec<pb::Revival>);
+/// An object that was not rejected.
+struct AppliedPut {
+    /// Without what the screening has removed.
+    command: Command,
+    /// `None` if the whole object was skipped.
+    result: Option<PutResult>,
+    screening: Screening,
+    /// Describes the revocations that were loaded first.
+    loaded: Vec<String>,
+}
 
 /// The messages of a call after its options.
 pub(super) type ApplyRequests = BoxStream<'static, Result<pb::ApplyRequest, Status>>;
@@ -98,7 +107,7 @@ struct PutAttempt {
     outcome: Result<AppliedPut, (Option<Command>, ApiError)>,
     /// Fingerprints of the certificates that were left out.
     superseded_certificates: Vec<String>,
-    generated_passwords: Vec<String>,
+    options: ObjectOptions,
 }
 
 /// An object from the request stream, either already attempted or deferred.
@@ -108,6 +117,8 @@ enum ReadObject {
     Output(ListedOutput),
     /// A deferred issuer or authenticator, with its position in the stream.
     Identity(u64, Result<WantedIdentity, FieldViolation>),
+    /// Revocations, which wait for their registry.
+    Revocations,
 }
 
 /// The state of one `Apply` call.
@@ -115,12 +126,11 @@ struct Apply {
     shared: ApplyContext,
     options: pb::ApplyOptions,
     answers: Answers,
-    /// Each with its position, its generated passwords and its last error.
-    postponed: Vec<(u64, Command, Vec<String>, ApiError)>,
+    /// Each with its position, its options and its last error.
+    postponed: Vec<(u64, Command, ObjectOptions, ApiError)>,
     outputs: FileOutputs,
     identities: FileIdentities,
-    registries: HashSet<SmolStr>,
-    devices: HashSet<SmolStr>,
+    listed: ListedItems,
     created: u64,
     updated: u64,
     refused: u64,
@@ -132,38 +142,49 @@ impl ApplyContext {
         self,
         number: u64,
         mut command: Result<Command, FieldViolation>,
-        generated_passwords: Vec<String>,
+        options: ObjectOptions,
     ) -> PutAttempt {
         command = command.and_then(|it| self.machine.read(|catalog| defaults::complete(it, catalog)));
         let removed = command.as_mut().map(|it| self.machine.read(|catalog| superseded::remove(it, catalog)));
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {
-            Ok(mut command) => {
-                let screening = self
-                    .machine
-                    .read(|it| Screening::of(&mut command, it, self.policy, &generated_passwords));
-                match self.put(&command, &screening).await {
-                    Ok(result) => Ok((command, result, screening.revivals)),
-                    Err(error) => {
-                        screening.undo(&mut command);
-                        Err((Some(command), error))
-                    }
-                }
+            Ok(command) => {
+                self.screen_and_put(command.clone(), &options).await.map_err(|it| (Some(command), it))
             }
             Err(violation) => Err((None, violation.into())),
         };
-        PutAttempt { number, outcome, superseded_certificates, generated_passwords }
+        PutAttempt { number, outcome, superseded_certificates, options }
     }
 
-    async fn put(&self, command: &Command, screening: &Screening) -> Result<PutResult, ApiError> {
-        if let Command::Put(put) = command {
-            self.machine.read(|catalog| self.author.check(&put.entity, catalog))?;
-            self.machine.read(|catalog| self.author.check_folder(put, catalog))?;
-        }
-        // This follows the permission checks, because the error reveals the history of a folder.
+    async fn screen_and_put(
+        &self,
+        mut command: Command,
+        options: &ObjectOptions,
+    ) -> Result<AppliedPut, ApiError> {
+        let Command::Put(put) = &mut command else { unreachable!("every attempt is a put") };
+        // The permissions come first, because the screening reveals the history of a folder.
+        self.machine.read(|catalog| self.author.check(&put.entity, catalog))?;
+        self.machine.read(|catalog| self.author.check_folder(put, catalog))?;
+        let screening = self.machine.read(|catalog| Screening::of(put, catalog, self.policy, options));
         if let Some(violation) = screening.violation().filter(|_| self.policy.no_revive) {
             return Err(violation.into());
         }
+        if screening.skips_object {
+            return Ok(AppliedPut { command, result: None, screening, loaded: Vec::new() });
+        }
+        if put.credentials.kept_kind.is_some() && !self.catalog.supports(Feature::PARTIAL_PRUNING) {
+            self.machine.read(|catalog| prune::avoid_kept_kind(put, catalog))?;
+        }
+        let is_global_admin = self.author.token.allows(ApiAction::Administer);
+        let loaded = match &options.revocations {
+            Some(listed) => Box::pin(listed.load(put, &self.machine, &self.catalog, is_global_admin)).await?,
+            None => Vec::new(),
+        };
+        let result = Some(self.put(&command).await?);
+        Ok(AppliedPut { command, result, screening, loaded })
+    }
+
+    async fn put(&self, command: &Command) -> Result<PutResult, ApiError> {
         self.catalog.until_writable(command).await?;
         self.check_removals(command)?;
         let mut overloads = 0;
@@ -236,8 +257,7 @@ impl Apply {
             options,
             answers,
             postponed: Vec::new(),
-            registries: HashSet::new(),
-            devices: HashSet::new(),
+            listed: ListedItems::default(),
             created: 0,
             updated: 0,
             refused: 0,
@@ -252,6 +272,7 @@ impl Apply {
             is_dry_run: self.options.dry_run,
             is_prune: self.options.prune,
             kept_labels: self.options.keep_labels.iter().map(SmolStr::new).collect(),
+            registry_kept_labels: None,
             is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };
@@ -263,6 +284,7 @@ impl Apply {
             true => self.prune().await?,
             false => 0,
         };
+        self.warn_of_topic_lists().await?;
         if !self.options.dry_run {
             let Self { shared, created, updated, refused, .. } = self;
             shared.catalog.until_permissions_in_effect(Duration::ZERO).await;
@@ -274,13 +296,18 @@ impl Apply {
 
     async fn take_objects(&mut self, requests: ApplyRequests, mut context: Context) -> Result<(), Status> {
         let (shared, subject) = (self.shared.clone(), self.shared.author.subject());
-        let (mut number, mut last_space) = (0, None);
+        let (mut number, mut last_space, mut revocations) = (0, None, PendingRevocations::default());
         let mut last_registry: Option<Shared<oneshot::Receiver<()>>> = None;
         let objects = requests.map(move |request| {
             let mut request = match request {
                 Ok(request) => request,
                 Err(status) => return ready(Err(status)).left_future(),
             };
+            if let Some(Object::Revocations(part)) = request.object.as_ref().and_then(|it| it.object.as_ref())
+            {
+                revocations.add(part);
+                return ready(Ok(ReadObject::Revocations)).left_future();
+            }
             number += 1;
             match (request.object.as_mut().and_then(|it| it.object.as_mut()), last_space) {
                 (Some(Object::Registry(_) | Object::Broker(_)), _) => last_space = Some(number),
@@ -298,8 +325,7 @@ impl Apply {
                 }
                 _ => {}
             }
-            let generated_passwords = std::mem::take(&mut request.generated_passwords);
-            let command = read(&mut context, request).map(|parts| Command::Put(put(parts, &subject)));
+            let (command, options) = read(&mut context, request, &mut revocations, &subject);
             // A device waits for its registry, which determines the deletions and revocations that apply to it.
             let (sender, registry) = match &command {
                 Ok(Command::Put(Put { entity: PutEntity::Registry { .. }, .. })) => {
@@ -314,7 +340,7 @@ impl Apply {
                 if let Some(registry) = registry {
                     let _closed = registry.await;
                 }
-                let attempt = Box::pin(shared.attempt(position, command, generated_passwords)).await;
+                let attempt = Box::pin(shared.attempt(position, command, options)).await;
                 drop(sender);
                 Ok::<_, Status>(ReadObject::Tried(Box::new(attempt)))
             };
@@ -324,6 +350,7 @@ impl Apply {
         while let Some(object) = objects.next().await {
             match object? {
                 ReadObject::Tried(attempt) => self.take(*attempt).await?,
+                ReadObject::Revocations => {}
                 ReadObject::Identity(number, wanted) => {
                     if let Err(error) = self.identities.add(number, wanted) {
                         self.refuse(number, error).await?;
@@ -378,8 +405,8 @@ impl Apply {
             let count = postponed.len();
             let shared = self.shared.clone();
             let attempts = postponed.into_iter().rev();
-            let attempts = attempts.map(move |(number, command, generated, _)| {
-                shared.clone().attempt(number, Ok(command), generated)
+            let attempts = attempts.map(move |(number, command, options, _)| {
+                shared.clone().attempt(number, Ok(command), options)
             });
             let mut attempts = stream::iter(attempts).buffer_unordered(IN_FLIGHT_MAX);
             while let Some(attempt) = attempts.next().await {
@@ -396,29 +423,25 @@ impl Apply {
     }
 
     async fn take(&mut self, attempt: PutAttempt) -> Result<(), Status> {
-        let PutAttempt { number, outcome, superseded_certificates, generated_passwords } = attempt;
+        let PutAttempt { number, outcome, superseded_certificates, options } = attempt;
         match outcome {
-            Ok((command, result, revivals)) => {
-                self.remember(number, &command, &result);
-                let answer = pb::ApplyResponse {
-                    number,
-                    change: change_of(result.change).into(),
-                    details: result.differences.iter().map(ToString::to_string).collect(),
-                    id: result.id.to_string(),
-                    new_passwords: result.new_passwords().map(ToString::to_string).collect(),
-                    accepts_fast_hashes: result.new_passwords().next().is_some(),
-                    permission_warnings: self
-                        .shared
-                        .machine
-                        .read(|it| self.warnings.of_put(it, &command, &result)),
-                    superseded_certificates,
-                    revivals,
-                    ..pb::ApplyResponse::default()
-                };
-                self.answer(answer).await
+            Ok(AppliedPut { command, result, screening, loaded }) => {
+                let mut answer = screening.into_answer(number);
+                if let Some(result) = result {
+                    self.remember(number, &command, &result, &options);
+                    let warnings = self.shared.machine.read(|it| self.warnings.of_put(it, &command, &result));
+                    answer.permission_warnings.extend(warnings);
+                    answer.set_change(change_of(result.change));
+                    answer.details =
+                        result.differences.iter().map(ToString::to_string).chain(loaded).collect();
+                    answer.id = result.id.to_string();
+                    answer.new_passwords = result.new_passwords().map(ToString::to_string).collect();
+                    answer.accepts_fast_hashes = !answer.new_passwords.is_empty();
+                }
+                self.answer(pb::ApplyResponse { superseded_certificates, ..answer }).await
             }
             Err((Some(command), error)) if may_succeed_on_retry(&error) => {
-                self.postponed.push((number, command, generated_passwords, error));
+                self.postponed.push((number, command, options, error));
                 Ok(())
             }
             // The other objects would fail in the same way.
@@ -427,7 +450,7 @@ impl Apply {
         }
     }
 
-    fn remember(&mut self, number: u64, command: &Command, result: &PutResult) {
+    fn remember(&mut self, number: u64, command: &Command, result: &PutResult, options: &ObjectOptions) {
         match result.change {
             PutChange::Unchanged => {}
             PutChange::Created => self.created += 1,
@@ -441,12 +464,22 @@ impl Apply {
             };
             self.shared.machine.read(note);
         }
-        match put.entity {
-            _ if !self.options.prune => false,
-            PutEntity::Registry { .. } => self.registries.insert(result.id.clone()),
-            PutEntity::Device { .. } => self.devices.insert(result.id.clone()),
-            PutEntity::Broker { .. } => false,
-        };
+        if self.options.prune {
+            self.shared.machine.read(|it| self.listed.add(&put.entity, &result.id, options.prune_scope, it));
+        }
+    }
+
+    /// The rules, issuers and authenticators of a registry are known only after the last object.
+    async fn warn_of_topic_lists(&self) -> Result<(), Status> {
+        let catalog = self.shared.machine.read(Catalog::clone);
+        let spaces: BTreeSet<SpaceId> =
+            self.outputs.spaces().into_iter().chain(self.identities.spaces(&catalog)).collect();
+        for space in &spaces {
+            if let Some(answer) = warnings::of_topic_lists(&catalog, space) {
+                self.answer(answer).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn refuse(&mut self, number: u64, error: ApiError) -> Result<(), Status> {
@@ -483,21 +516,10 @@ impl Apply {
     /// authenticators. Returns the number removed.
     async fn prune(&mut self) -> Result<usize, Status> {
         let catalog = self.shared.machine.read(Catalog::clone);
-        let (registries, listed) = (std::mem::take(&mut self.registries), std::mem::take(&mut self.devices));
+        let listed = std::mem::take(&mut self.listed);
+        let outputs = self.outputs.surplus(&listed).await?;
         // This visits every device of the registries, so it must hold neither the catalog's lock nor a runtime thread.
-        let surplus = run_blocking(move || {
-            let all = PageRequest::first(usize::MAX);
-            let registries = registries.iter().map(RegistryId::new);
-            let devices = registries.flat_map(|registry| catalog.devices_of_registry(&registry, &all).items);
-            // Keep devices that a CA, an issuer or an authenticator created, because fleet files do not list them.
-            let is_provisioned = |device: &Device| {
-                catalog.provisioned(&device.id).is_some_and(|it| it.is_created)
-                    || catalog.external_owner(&device.id).is_some_and(|it| it.is_created)
-            };
-            devices.filter(|it| !listed.contains(it.id.as_str()) && !is_provisioned(it)).collect::<Vec<_>>()
-        })
-        .await?;
-        let outputs = self.outputs.surplus().await?;
+        let surplus = run_blocking(move || listed.surplus_devices(&catalog)).await?;
         let identities = self.identities.surplus(&self.options)?;
         let count = surplus.len() + outputs.len() + identities.len();
         let total = self.shared.removals.load(Ordering::Relaxed) + count;
@@ -539,25 +561,6 @@ impl Apply {
         let text = format!("{total} {what} and credentials would be removed, but the limit is {max}");
         Err(Status::failed_precondition(text))
     }
-}
-
-fn read(context: &mut Context, request: pb::ApplyRequest) -> Result<Parts, FieldViolation> {
-    let object = request.object.ok_or_else(|| FieldViolation::new("object", "must not be empty"))?;
-    match prost::Message::encoded_len(&object) {
-        bytes if bytes > OBJECT_BYTES_MAX => {
-            let rule = format!("must have at most {OBJECT_BYTES_MAX} bytes (got {bytes})");
-            Err(FieldViolation::new("object", rule))
-        }
-        _ => {
-            context.new_id = request.new_id;
-            context.read(object)
-        }
-    }
-}
-
-fn put((attributes, credentials, entity): Parts, subject: &SmolStr) -> Put {
-    let operation_id = OperationId::new(fresh_id());
-    Put { at: clock::now(), operation_id, subject: subject.clone(), attributes, credentials, entity }
 }
 
 fn name_of(catalog: &Catalog, device: &Device) -> String {

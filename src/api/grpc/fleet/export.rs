@@ -14,6 +14,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
 use tonic::Status;
 
+use super::{access_labels, revocations};
 use crate::api::access::decision::denied;
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
@@ -22,6 +23,7 @@ use crate::api::convert::identity::{
     authenticator_settings, authenticator_without_header_values, issuer_settings,
 };
 use crate::api::convert::output::{keys_to_pb, keys_without_header_values};
+use crate::api::grpc::call::run_blocking;
 
 /// The number of devices per page.
 const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);
@@ -87,8 +89,10 @@ pub(super) fn objects(
         ready: VecDeque::new(),
         catalog,
     };
-    stream::unfold(export, |mut export| async { export.next().map(|object| (Ok(object), export)) })
-        .chain(stream::iter(identities).map(Ok))
+    stream::unfold(export, |mut export| async {
+        export.next().await.transpose().map(|object| (object, export))
+    })
+    .chain(stream::iter(identities).map(Ok))
 }
 
 fn identities(catalog: &Catalog, without_passwords: bool) -> Vec<pb::FleetObject> {
@@ -100,14 +104,15 @@ fn identities(catalog: &Catalog, without_passwords: bool) -> Vec<pb::FleetObject
 }
 
 impl ExportCursor {
-    fn next(&mut self) -> Option<pb::FleetObject> {
+    async fn next(&mut self) -> Result<Option<pb::FleetObject>, Status> {
         loop {
             if let Some(object) = self.ready.pop_front() {
-                return Some(object);
+                return Ok(Some(object));
             }
             if let Some((registry, page)) = self.devices.take() {
                 self.take_devices(registry, &page);
             } else if let Some(registry) = self.registries.pop_front() {
+                self.take_revocations(&registry).await?;
                 let credentials = self.credentials(&Owner::Registry(registry.id.clone()));
                 let rules = self.catalog.rules(&registry.id);
                 let rules = rules.map_or(&[][..], |known| known.rules.list());
@@ -115,13 +120,13 @@ impl ExportCursor {
                     &registry,
                     rules,
                     self.catalog.authorities_of(&registry.id),
-                    self.has_revocations(&registry),
+                    access_labels::keys_of(&self.catalog, &registry.id),
                     credentials,
                 ));
                 self.take_outputs(&SpaceId::Registry(registry.id.clone()));
                 self.devices = Some((registry, PageRequest::first(DEVICES_AT_ONCE.get())));
             } else {
-                let broker = self.brokers.pop_front()?;
+                let Some(broker) = self.brokers.pop_front() else { return Ok(None) };
                 let credentials = self.credentials(&Owner::Broker(broker.id.clone()));
                 self.ready.push_back(broker_to_pb(&broker, credentials));
                 self.take_outputs(&SpaceId::Broker(broker.id.clone()));
@@ -129,15 +134,12 @@ impl ExportCursor {
         }
     }
 
-    /// The folder counts too, because revocations outlive their CA and its registry.
-    fn has_revocations(&self, registry: &Registry) -> bool {
-        let table = self.catalog.revocations();
-        table.usage().of_folder(&registry.attributes.folder_id) > 0
-            || self
-                .catalog
-                .authorities_of(&registry.id)
-                .iter()
-                .any(|it| table.of_key(&it.key_digest).is_some())
+    async fn take_revocations(&mut self, registry: &Arc<Registry>) -> Result<(), Status> {
+        let (catalog, registry) = (self.catalog.clone(), Arc::clone(registry));
+        let parts = run_blocking(move || revocations::export(&catalog, &registry)).await?;
+        let objects = parts.into_iter().map(pb::fleet_object::Object::Revocations);
+        self.ready.extend(objects.map(|object| pb::FleetObject { object: Some(object) }));
+        Ok(())
     }
 
     fn take_outputs(&mut self, space: &SpaceId) {

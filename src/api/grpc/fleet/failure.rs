@@ -4,6 +4,7 @@ use rookery_engine::domain::catalog::{Limit, Rejection, Resource};
 use rookery_engine::store::StoreError;
 use rookery_outputs::OutputError;
 
+use super::revocations::{self, LOADED_REVOCATIONS};
 use crate::api::error::ApiError;
 
 pub(super) fn rejection_of(error: &ApiError) -> Option<&Rejection> {
@@ -46,6 +47,9 @@ pub(super) fn field_of(error: &ApiError) -> &str {
     }
     if let ApiError::Output(OutputError::Denied(denied)) = error {
         return &denied.key;
+    }
+    if let ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS) = error {
+        return revocations::FIELD;
     }
     if let ApiError::OtherFolder { .. } = error {
         return "id";

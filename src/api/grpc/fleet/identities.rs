@@ -96,6 +96,16 @@ impl FileIdentities {
         })
     }
 
+    /// The registries and brokers that the file's issuers and authenticators send clients to.
+    pub fn spaces(&self, catalog: &Catalog) -> Vec<SpaceId> {
+        let is_listed = |kind, name: &str| self.names.contains(&(kind, name.to_owned()));
+        let issuers = catalog.issuers().filter(|it| is_listed(IdentityKind::Issuer, &it.name));
+        let authenticators =
+            catalog.authenticators().filter(|it| is_listed(IdentityKind::Authenticator, &it.name));
+        let of_issuers = issuers.flat_map(|it| &it.mqtt).map(|binding| binding.identity.space());
+        of_issuers.chain(authenticators.map(|it| SpaceId::Registry(it.admission.registry.clone()))).collect()
+    }
+
     /// Returns the stored issuers and authenticators to prune, for each kind that the file lists completely.
     pub fn surplus(&self, options: &pb::ApplyOptions) -> Result<Vec<(IdentityKind, String)>, ApiError> {
         let mut stored = Vec::new();

@@ -5,8 +5,10 @@
 //! [`conflict`] words the rejections, and [`superseded`] leaves out certificates that were renewed.
 //! [`defaults`] resolves omitted keys.
 //! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
-//! move permissions, and [`screening`] those that undo a deletion.
+//! move permissions. [`screening`] skips those that undo a deletion or change [`access_labels`]. [`prune`] selects what
+//! to remove, and [`revocations`] travel with an export. [`request`] reads one object.
 
+mod access_labels;
 mod apply;
 mod author;
 mod conflict;
@@ -15,6 +17,9 @@ mod export;
 mod failure;
 mod identities;
 mod outputs;
+mod prune;
+mod request;
+mod revocations;
 mod screening;
 mod stream;
 mod superseded;

@@ -18,6 +18,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::outputs::v1::Output as OutputKeys;
 
 use super::author::Author;
+use super::prune::ListedItems;
 use super::target::PutTarget;
 use crate::api::convert::output::keys_of;
 use crate::api::error::ApiError;
@@ -117,11 +118,17 @@ impl FileOutputs {
         })
     }
 
-    /// Returns the unlisted outputs of the file's registries and brokers. Fails if one still holds messages.
-    pub async fn surplus(&self) -> Result<Vec<Arc<Output>>, ApiError> {
-        let spaces: BTreeSet<_> = self.spaces.values().collect();
+    /// Returns the unlisted outputs of the spaces whose outputs the file lists. Fails if one still holds messages.
+    pub async fn surplus(&self, listed: &ListedItems) -> Result<Vec<Arc<Output>>, ApiError> {
+        let catalog = self.machine.read(Catalog::clone);
+        let lists_any = |space: &SpaceId| catalog.outputs_of(space).any(|it| self.kept.contains(&it.id));
+        let spaces: BTreeSet<_> = self
+            .spaces
+            .values()
+            .filter(|it| listed.lists_outputs(it).unwrap_or_else(|| lists_any(it)))
+            .collect();
         let is_surplus = |it: &&Arc<Output>| spaces.contains(&it.space) && !self.kept.contains(&it.id);
-        let surplus: Vec<_> = self.machine.read(|it| it.outputs().filter(is_surplus).cloned().collect());
+        let surplus: Vec<_> = catalog.outputs().filter(is_surplus).cloned().collect();
         for output in &surplus {
             self.outputs.check_empty(output).await?;
         }

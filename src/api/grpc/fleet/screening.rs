@@ -1,10 +1,13 @@
-//! Keeps a fleet file from undoing a deletion or a revocation without a warning.
+//! Removes from an object what would restore access: deleted devices and credentials, and changes of labels that decide
+//! access. The rest of the object is applied, because it may be a revocation itself.
 
-use rookery_engine::domain::catalog::{Catalog, Command, NewCertificate};
+use rookery_engine::domain::catalog::{Catalog, Put, Revived};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::fleet::v1 as pb;
 
-use crate::api::revivals::{describe, mark_last_credential};
+use super::access_labels::{self, SkippedLabel};
+use super::revocations::ListedRevocations;
+use crate::api::revivals::RemovedItems;
 use crate::api::validate::FieldViolation;
 
 /// The field of the error for an object that `no_revive` rejects.
@@ -20,56 +23,66 @@ pub(super) struct RevivalPolicy {
 
 impl RevivalPolicy {
     pub fn new(options: &pb::ApplyOptions, started_at: Timestamp) -> Self {
-        let restores_revoked = options.restore_revoked && !options.no_revive;
-        Self { no_revive: options.no_revive, restores_revoked, started_at }
+        Self { no_revive: options.no_revive, restores_revoked: options.restore_revoked, started_at }
     }
 }
 
-/// The result of checking one object against deletions and revocations.
+/// What a call says about one object, apart from its desired state.
+#[derive(Default)]
+pub(super) struct ObjectOptions {
+    pub generated_passwords: Vec<String>,
+    pub restores_revoked: bool,
+    /// Whether the caller has said which labels of this device the file does not own.
+    pub states_kept_labels: bool,
+    pub prune_scope: Option<pb::PruneScope>,
+    /// The revocations that preceded a registry.
+    pub revocations: Option<Box<ListedRevocations>>,
+}
+
+/// The result of checking one object.
 #[derive(Default)]
 pub(super) struct Screening {
     pub revivals: Vec<pb::Revival>,
-    /// The revoked certificates that were removed from the command.
-    skipped: Vec<NewCertificate>,
-    /// Whether the command was changed to keep the credentials that it would have pruned.
-    suspends_pruning: bool,
+    pub skipped_labels: Vec<SkippedLabel>,
+    /// Whether the object is a deleted device, so that nothing is left to apply.
+    pub skips_object: bool,
 }
 
 impl Screening {
-    /// Removes the revoked certificates from a command, and finds what the rest brings back. See
-    /// [`Catalog::revivals`] for the arguments.
-    pub fn of(command: &mut Command, catalog: &Catalog, policy: RevivalPolicy, generated: &[String]) -> Self {
-        let Command::Put(put) = command else { return Self::default() };
-        let mut found = catalog.revivals(put, policy.started_at, generated);
-        if policy.restores_revoked {
-            found.revoked.clear();
-            found.pruned.clear();
+    /// Removes the harmful parts from `put`.
+    pub fn of(put: &mut Put, catalog: &Catalog, policy: RevivalPolicy, options: &ObjectOptions) -> Self {
+        let removed = RemovedItems::of(catalog, put, policy.started_at, &options.generated_passwords);
+        let skips = !policy.restores_revoked && !options.restores_revoked;
+        let revivals = removed.describe(put, skips && !policy.no_revive);
+        if skips && !removed.deleted.is_empty() {
+            let credentials = &mut put.credentials;
+            credentials
+                .certificates
+                .retain(|it| !removed.is_deleted(&Revived::Certificate(it.fingerprint.clone())));
+            credentials.passwords.retain(|it| !removed.is_deleted(&Revived::Password(it.id.clone())));
         }
-        put.credentials.certificates.retain(|it| !found.revoked.contains(it));
-        let mut revivals = describe(put, &found);
-        // A reverted file lists only pruned certificates. Pruning the current ones too would lock the device out.
-        let leaves_no_credential = !found.pruned.is_empty()
-            && put.credentials.certificates.is_empty()
-            && put.credentials.passwords.is_empty();
-        if leaves_no_credential {
-            revivals.iter_mut().filter(|it| it.is_pruned).for_each(|it| mark_last_credential(put, it));
-        }
-        let suspends_pruning = leaves_no_credential && std::mem::take(&mut put.credentials.is_all);
-        Self { revivals, skipped: found.revoked, suspends_pruning }
+        let skipped_labels =
+            if options.states_kept_labels { Vec::new() } else { access_labels::keep(put, catalog) };
+        Self { revivals, skipped_labels, skips_object: skips && removed.is_deleted(&Revived::Device) }
     }
 
-    /// Restores a command that failed, so that a retry is screened like the first attempt.
-    pub fn undo(self, command: &mut Command) {
-        if let Command::Put(put) = command {
-            put.credentials.certificates.extend(self.skipped);
-            put.credentials.is_all |= self.suspends_pruning;
+    /// The response for an unchanged object with these findings.
+    pub fn into_answer(self, number: u64) -> pb::ApplyResponse {
+        let labels = self.skipped_labels.into_iter().map(|it| (it.key.to_string(), it.warning));
+        let (skipped_labels, permission_warnings) = labels.unzip();
+        pb::ApplyResponse {
+            number,
+            change: pb::apply_response::Change::None.into(),
+            revivals: self.revivals,
+            skipped_labels,
+            permission_warnings,
+            ..pb::ApplyResponse::default()
         }
     }
 
-    /// The error for a caller who set `no_revive`, if the object brings anything back.
+    /// The error for a caller who set `no_revive`, if the object lists anything that was removed.
     pub fn violation(&self) -> Option<FieldViolation> {
-        let revived = self.revivals.iter().filter(|it| !it.is_skipped);
-        let texts: Vec<&str> = revived.map(|it| it.text.as_str()).collect();
+        let texts: Vec<&str> = self.revivals.iter().map(|it| it.text.as_str()).collect();
         (!texts.is_empty()).then(|| FieldViolation::new(NO_REVIVE, texts.join("; ")))
     }
 }

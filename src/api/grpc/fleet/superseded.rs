@@ -17,7 +17,7 @@ pub(super) fn remove(command: &mut Command, catalog: &Catalog) -> Vec<String> {
     removed.map(|certificate| certificate.fingerprint.to_string()).collect()
 }
 
-fn existing_device<'a>(put: &Put, catalog: &'a Catalog) -> Option<&'a Device> {
+pub(super) fn existing_device<'a>(put: &Put, catalog: &'a Catalog) -> Option<&'a Device> {
     let PutEntity::Device { registry, .. } = &put.entity else { return None };
     let registry = match registry {
         RegistryReference::Id(id) => id,

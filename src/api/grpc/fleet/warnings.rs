@@ -1,15 +1,14 @@
 //! Warns about effects of a fleet file on permissions that its author may not intend.
 
-use std::cell::LazyCell;
 use std::collections::HashSet;
 
-use rookery_engine::domain::catalog::{
-    Catalog, Command, Device, Difference, PutChange, PutEntity, PutResult,
-};
-use rookery_engine::domain::device_type::DeviceType;
+use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutChange, PutEntity, PutResult};
 use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::identity::{BoundIdentity, DeviceAdmission};
 use rookery_engine::domain::names::Names as _;
-use rookery_outputs::gateways::GatewayBinding;
+use rookery_engine::domain::principal::SpaceId;
+use rookery_identity::settings::resource::IdentityKind;
+use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::api::convert::rule::{missing_name, name_warning, selector_warnings};
 
@@ -33,7 +32,6 @@ impl PermissionWarnings {
             }
             PutEntity::Device { .. } => {
                 if result.change == PutChange::Updated {
-                    warnings.extend(of_labels(catalog, result));
                     warnings.extend(of_renamed_child(catalog, result));
                 }
                 warnings.extend(self.of_unnamed_device(catalog, result));
@@ -59,25 +57,6 @@ impl PermissionWarnings {
     }
 }
 
-/// A file replaces all labels, so an outdated file can return a sold device to its former owner, or a removed user to
-/// a home. The warning has the old value, so that the operator can restore it.
-fn of_labels(catalog: &Catalog, result: &PutResult) -> Vec<String> {
-    let Some(device) = catalog.device(&result.id) else { return Vec::new() };
-    let bindings = LazyCell::new(|| GatewayBinding::all_of(catalog, &device.registry_id));
-    let warning = |difference: &Difference| {
-        let Difference::Entry { word: "label", key, before, after } = difference else { return None };
-        let effect =
-            effect_on_rules(catalog, device, key).or_else(|| effect_on_gateways(&bindings, device, key))?;
-        let old_value = match (before, after) {
-            (None, _) => " (was not set)".to_owned(),
-            (Some(before), None) => format!(" (was {before:?})"),
-            (Some(_), Some(_)) => String::new(),
-        };
-        Some(format!("{difference}{old_value}: this changes {effect} (--keep-labels {key} prevents that)"))
-    };
-    result.differences.iter().filter_map(warning).collect()
-}
-
 /// Outputs find a child by its name. The warning must also be true of a rename that restores the gateway's name.
 fn of_renamed_child(catalog: &Catalog, result: &PutResult) -> Option<String> {
     let name = result.differences.iter().find_map(|difference| match difference {
@@ -91,24 +70,66 @@ fn of_renamed_child(catalog: &Catalog, result: &PutResult) -> Option<String> {
     })
 }
 
-fn effect_on_rules(catalog: &Catalog, device: &Device, key: &str) -> Option<&'static str> {
-    let rules = catalog.all_rules_of(&device.registry_id)?;
-    if device.device_type.is_application() {
-        let is_read = rules.list().iter().any(|rule| rule.reads_label_of(&device.traits(), key));
-        is_read.then_some("what the application has access to")
-    } else {
-        rules.condition_keys().contains(key).then_some("which applications have access to the device")
-    }
+/// Warns about a topic list that no rule uses, and about a rule that no list reaches. A file may add the two halves in
+/// separate steps, so neither is an error.
+pub(super) fn of_topic_lists(catalog: &Catalog, space: &SpaceId) -> Option<pb::ApplyResponse> {
+    let SpaceId::Registry(registry) = space else { return None };
+    let rules = catalog.all_rules_of(registry).map_or(&[][..], |rules| rules.list());
+    let listed: Vec<_> = rules.iter().zip(1_usize..).filter(|(rule, _)| rule.has_listed_pattern()).collect();
+    let sources: Vec<_> = list_sources(catalog).filter(|it| it.admission.registry == *registry).collect();
+    let unused = sources
+        .iter()
+        .filter(|it| listed.iter().all(|(rule, _)| !rule.selects_type(it.admission.device_type)));
+    let mut warnings: Vec<_> = unused
+        .map(|ListSource { kind, name, admission }| {
+            format!(
+                "topics_from of {} {name} neither grants nor restricts anything, because no rule for the type {} has \
+                 {{listed}}",
+                kind.as_str(),
+                admission.device_type
+            )
+        })
+        .collect();
+    warnings.dedup();
+    let unreached = listed
+        .iter()
+        .filter(|(rule, _)| sources.iter().all(|it| !rule.selects_type(it.admission.device_type)));
+    warnings.extend(unreached.map(|(_, number)| {
+        format!(
+            "{{listed}} in rule {number} grants nothing, because no issuer or authenticator of its clients has \
+             topics_from"
+        )
+    }));
+    let owner = space.owner();
+    let name = Some(catalog.name_of(&owner)).filter(|it| !it.is_empty()).unwrap_or(registry.as_str());
+    (!warnings.is_empty()).then(|| pb::ApplyResponse {
+        change: pb::apply_response::Change::None.into(),
+        name: name.to_owned(),
+        permission_warnings: warnings,
+        ..pb::ApplyResponse::default()
+    })
 }
 
-fn effect_on_gateways(bindings: &[GatewayBinding], device: &Device, key: &str) -> Option<&'static str> {
-    bindings.iter().find_map(|binding| match device.device_type {
-        DeviceType::Device if binding.child_label() == Some(key) => {
-            Some("which gateway may report for the device")
-        }
-        DeviceType::Device | DeviceType::Service if binding.gateway_label() == Some(key) => {
-            Some("which devices the gateway may report for")
-        }
-        _ => None,
-    })
+/// An authenticator, or a binding of an issuer, that has `topics_from`.
+struct ListSource<'a> {
+    kind: IdentityKind,
+    name: &'a str,
+    admission: &'a DeviceAdmission,
+}
+
+fn list_sources(catalog: &Catalog) -> impl Iterator<Item = ListSource<'_>> {
+    let of_issuers = catalog.issuers().flat_map(|issuer| {
+        issuer.mqtt.iter().filter_map(move |binding| match &binding.identity {
+            BoundIdentity::Device { admission, topics_from, .. } if !topics_from.is_empty() => {
+                Some(ListSource { kind: IdentityKind::Issuer, name: &issuer.name, admission })
+            }
+            _ => None,
+        })
+    });
+    let authenticators = catalog.authenticators().filter(|it| !it.topics_from.is_empty());
+    of_issuers.chain(authenticators.map(|it| ListSource {
+        kind: IdentityKind::Authenticator,
+        name: &it.name,
+        admission: &it.admission,
+    }))
 }

@@ -110,21 +110,22 @@ impl FleetFile {
         let text = large_file::read(path, layout, self.encoding)?;
         let (file, known) = (self.errors.open(path.display().to_string()), self.errors.count());
         let mut has_devices = false;
-        let mut take = |fleet: &mut Self, node| {
+        let mut take = |fleet: &mut Self, node, parent: &Parent| {
             has_devices = true;
             fleet.device(node, path.parent().unwrap_or(FilePath::new("")), &Path::Root, parent);
         };
         let mut lists = Vec::new();
         match extension(path).as_str() {
             "csv" | "tsv" | "txt" => {
-                for node in table::read(&text, file, &mut self.errors).into_iter().flatten() {
-                    take(self, node);
+                if let Some((device_scope, rows)) = table::read(&text, file, &mut self.errors) {
+                    let parent = Parent { device_scope, ..parent.clone() };
+                    rows.for_each(|node| take(self, node, &parent));
                 }
             }
             "jsonl" | "ndjson" | "json" if is_json_lines(&text, path) => {
                 for (text, line) in json::lines(&text) {
                     if let Some(node) = json::read_from(text, file, line, &mut self.errors) {
-                        take(self, node);
+                        take(self, node, parent);
                     }
                 }
             }
@@ -135,7 +136,7 @@ impl FleetFile {
         drop(text);
         for list in lists {
             for node in list.into_list(&Path::Root, &mut self.errors) {
-                take(self, node);
+                take(self, node, parent);
             }
         }
         if !has_devices && self.errors.count() == known {

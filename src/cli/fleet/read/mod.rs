@@ -6,16 +6,19 @@
 //!
 //! [`credentials`] parses certificates and passwords, [`source`] import metadata, [`rules`] topic rules, [`sessions`]
 //! persistent session settings, and [`authorities`] CAs. [`outputs`] and [`identities`] (issuers and authenticators)
-//! share the parser in [`keys`]. Parsed objects are [`packed`].
+//! share the parser in [`keys`]. [`log`] parses `log` and `refused_publish`, and [`scope`] the keys that limit
+//! changes. Parsed objects are [`packed`].
 
 mod authorities;
 mod credentials;
 mod files;
 mod identities;
 mod keys;
+mod log;
 mod outputs;
 mod packed;
 mod rules;
+mod scope;
 mod sessions;
 mod source;
 mod table;
@@ -39,11 +42,11 @@ pub use self::credentials::{PasswordLocation, PasswordReference};
 pub use self::files::{read, read_without_secrets};
 pub use self::packed::PackedMessage;
 use crate::period;
-use crate::source::ImportSource;
+use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 26] = [
+const REGISTRY_KEYS: [&str; 28] = [
     "id",
     "name",
     "folder",
@@ -68,6 +71,8 @@ const REGISTRY_KEYS: [&str; 26] = [
     "backend_queue",
     "mailbox",
     "authorities",
+    "revocations",
+    "kept_labels",
     "source",
     "outputs",
 ];
@@ -83,7 +88,7 @@ const DEVICE_KEYS: [&str; 10] = [
     "created_at",
     "disabled",
 ];
-const BROKER_KEYS: [&str; 15] = [
+const BROKER_KEYS: [&str; 16] = [
     "id",
     "name",
     "folder",
@@ -98,13 +103,12 @@ const BROKER_KEYS: [&str; 15] = [
     "session_expiry",
     "device_queue",
     "backend_queue",
+    "source",
     "outputs",
 ];
-const LOG_KEYS: [&str; 4] = ["level", "off", "group", "folder"];
-const LOG_LEVELS: [&str; 6] = ["trace", "debug", "info", "warn", "error", "fatal"];
 
 /// Fields whose positions are kept after parsing, because later errors may refer to them.
-const LOCATED_FIELDS: [&str; 14] = [
+const LOCATED_FIELDS: [&str; 15] = [
     "id",
     "name",
     "folder",
@@ -118,6 +122,7 @@ const LOCATED_FIELDS: [&str; 14] = [
     "rules",
     "mailbox",
     "authorities",
+    "revocations",
     "disabled",
 ];
 
@@ -136,13 +141,28 @@ pub struct Object {
     keys: keys::KeyLocations,
     /// Passwords without a hash.
     pub passwords: Vec<PasswordReference>,
+    /// The kinds of items that `--prune` may remove.
+    pub prune_scope: pb::PruneScope,
+    /// Whether `--restore-revoked` names the object.
+    pub restores_revoked: bool,
+    /// The revocations of a registry.
+    pub revocations: Box<[pb::Revocations]>,
 }
 
 impl Object {
     /// An object without field positions, such as one that is not in any file.
     pub fn unlisted(location: Location, title: String, message: Message) -> Self {
-        let message = PackedMessage::new(message);
-        Self { location, title, message, fields: Vec::new(), keys: Vec::new(), passwords: Vec::new() }
+        Self {
+            location,
+            title,
+            message: PackedMessage::new(message),
+            fields: Vec::new(),
+            keys: Vec::new(),
+            passwords: Vec::new(),
+            prune_scope: pb::PruneScope::default(),
+            restores_revoked: false,
+            revocations: Box::default(),
+        }
     }
 
     /// The position of a field, or of the object.
@@ -163,7 +183,7 @@ impl Object {
 pub struct FleetFile {
     /// Each device follows its registry.
     pub objects: Vec<Object>,
-    /// The registries that name a source, by their position among the objects.
+    /// The registries and brokers that have a `source`, by their position among the objects.
     pub sources: Vec<(usize, ImportSource)>,
     /// Whether any file has the key `issuers`.
     pub lists_issuers: bool,
@@ -182,12 +202,15 @@ pub struct FleetFile {
 }
 
 /// The registry or broker that devices and outputs belong to.
+#[derive(Clone)]
 struct Parent {
     /// The name, or the ID if there is no name.
     word: String,
     /// The scope in which device names must be unique.
     scope: String,
     is_identified: bool,
+    /// What `--prune` may remove from a device.
+    device_scope: pb::PruneScope,
 }
 
 /// Fields shared by registries, devices and brokers.
@@ -216,6 +239,7 @@ impl EntityFields {
 impl FleetFile {
     fn registry(&mut self, node: Node, directory: &FilePath, path: &Path<'_>) {
         let mut fields = node.into_fields(&REGISTRY_KEYS, path, &mut self.errors);
+        let mut prune_scope = scope::listed_kinds(&fields);
         let mut common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
@@ -232,6 +256,8 @@ impl FleetFile {
         let topics =
             TopicSettings { strict_topics: strict_topics != Some(false), ..TopicSettings::default() };
         let rules = rules::rules(&mut fields, topics, path, &mut self.errors);
+        prune_scope.devices |= source.as_ref().is_some_and(|it| it.has_all(SourcePart::Devices));
+        let device_scope = source.as_ref().map_or(scope::OF_DEVICE, scope::of_imported_device);
         self.sources.extend(source.map(|source| (self.objects.len(), source)));
         let word = common.word().to_owned();
         self.check_unique(&mut common, format!("registry in folder {folder_id:?}"), path);
@@ -254,19 +280,21 @@ impl FleetFile {
             mailbox_s,
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
             disconnect_expired_certificates: self.flag(&mut fields, "disconnect_expired_certificates", path),
-            omits_revocations: false,
+            kept_labels: self.kept_labels(&mut fields, path),
             private_monitoring: self.flag(&mut fields, "private_monitoring", path),
             strict_topics,
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),
             rules: rules.map(|rules| pb::RuleList { rules }),
             authorities,
         });
-        if is_identified {
-            self.push(location, format!("registry {word}"), locations, message, sources);
-        }
+        let revocations = self.revocations(&mut fields, path);
+        let object = Object::unlisted(location, format!("registry {word}"), message);
+        let object = Object { fields: locations, passwords: sources, prune_scope, revocations, ..object };
+        self.objects.extend(is_identified.then_some(object));
 
         self.registries += 1;
-        let parent = Parent { word, scope: format!("device of registry {}", self.registries), is_identified };
+        let scope = format!("device of registry {}", self.registries);
+        let parent = Parent { word, scope, is_identified, device_scope };
         self.outputs(&mut fields, directory, path, &parent);
         self.devices(&mut fields, directory, path, &parent);
     }
@@ -333,12 +361,18 @@ impl FleetFile {
             disabled,
         });
         if is_identified && parent.is_identified {
-            self.push(location, title, locations, message, sources);
+            let (object, prune_scope) = (Object::unlisted(location, title, message), parent.device_scope);
+            self.objects.push(Object { fields: locations, passwords: sources, prune_scope, ..object });
         }
     }
 
     fn broker(&mut self, node: Node, directory: &FilePath, path: &Path<'_>) {
         let mut fields = node.into_fields(&BROKER_KEYS, path, &mut self.errors);
+        let prune_scope = scope::listed_kinds(&fields);
+        let source = fields
+            .take("source")
+            .map(|it| source::of_broker(it, &Path::Key(path, "source"), &mut self.errors));
+        self.sources.extend(source.map(|source| (self.objects.len(), source)));
         let mut common = self.common(&mut fields, directory, path);
         let folder_id = self.text(&mut fields, "folder", path).unwrap_or_default();
         let log = self.log(&mut fields, path);
@@ -353,6 +387,7 @@ impl FleetFile {
             word: common.word().to_owned(),
             scope: String::new(),
             is_identified: common.is_identified,
+            device_scope: scope::OF_DEVICE,
         };
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
         let message = Message::Broker(pb::Broker {
@@ -371,22 +406,10 @@ impl FleetFile {
             device_queue: sessions.device_queue,
             backend_queue: sessions.backend_queue,
         });
-        if is_identified {
-            self.push(location, title, locations, message, sources);
-        }
+        let object = Object::unlisted(location, title, message);
+        let object = Object { fields: locations, passwords: sources, prune_scope, ..object };
+        self.objects.extend(is_identified.then_some(object));
         self.outputs(&mut fields, directory, path, &parent);
-    }
-
-    fn push(
-        &mut self,
-        location: Location,
-        title: String,
-        fields: Vec<(&'static str, Location)>,
-        message: Message,
-        passwords: Vec<PasswordReference>,
-    ) {
-        let message = PackedMessage::new(message);
-        self.objects.push(Object { location, title, message, fields, keys: Vec::new(), passwords });
     }
 
     fn common(&mut self, fields: &mut Fields, directory: &FilePath, path: &Path<'_>) -> EntityFields {
@@ -497,45 +520,6 @@ impl FleetFile {
             pairs.clear();
         }
         pb::Pairs { pairs: pairs.into_iter().map(|(_, alias, target)| (alias, target)).collect() }
-    }
-
-    fn refused_publish(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::RefusedPublish> {
-        sessions::value(fields, "refused_publish", path, &mut self.errors, |text| {
-            match text.to_ascii_lowercase().as_str() {
-                "disconnect" => Ok(pb::RefusedPublish::Disconnect),
-                "drop" => Ok(pb::RefusedPublish::Drop),
-                _ => Err("must be disconnect or drop"),
-            }
-        })
-    }
-
-    fn log(&mut self, fields: &mut Fields, path: &Path<'_>) -> Option<pb::LogOptions> {
-        let path = Path::Key(path, "log");
-        let mut fields = fields.take("log")?.into_fields(&LOG_KEYS, &path, &mut self.errors);
-        let location = fields.location;
-        let of_level = fields.locations(&["level"]).first().map_or(location, |(_, location)| *location);
-        let level = self.text(&mut fields, "level", &path).map(|level| level.to_ascii_lowercase());
-        let number = level.as_ref().and_then(|level| LOG_LEVELS.iter().position(|known| known == level));
-        if level.is_some() && number.is_none() {
-            self.errors.add(
-                of_level,
-                &Path::Key(&path, "level"),
-                format!("must be one of {}", LOG_LEVELS.join(", ")),
-            );
-        }
-        let disabled =
-            fields.take("off").and_then(|node| node.into_flag(&Path::Key(&path, "off"), &mut self.errors));
-        let group = self.text(&mut fields, "group", &path).map(pb::log_options::Destination::LogGroupId);
-        let folder = self.text(&mut fields, "folder", &path).map(pb::log_options::Destination::FolderId);
-        if group.is_some() && folder.is_some() {
-            self.errors.add(location, &path, "may have only one of group, folder");
-        }
-        Some(pb::LogOptions {
-            disabled: disabled.unwrap_or_default(),
-            destination: group.or(folder),
-            // The levels of the API begin with 1.
-            min_level: number.and_then(|number| i32::try_from(number + 1).ok()).unwrap_or_default(),
-        })
     }
 
     /// Reports duplicate IDs and names, because the second object would silently overwrite the first.

@@ -1,5 +1,6 @@
-//! The key `source` of a registry, which `rookery import` writes.
+//! The key `source` of a registry or broker, which `rookery import` writes.
 
+use super::sessions;
 use crate::registry_settings::RegistrySettings;
 use crate::source::{ImportSource, SourcePart};
 use crate::tree::location::{FileErrors, Path};
@@ -8,8 +9,20 @@ use crate::tree::node::Node;
 const SOURCE_KEYS: [&str; 3] = ["name", "complete", "new_registry"];
 const NEW_REGISTRY_KEYS: [&str; 4] =
     ["reject_expired_certificates", "disconnect_expired_certificates", "private_monitoring", "strict_topics"];
+const SESSION_KEYS: [&str; 3] = ["session_expiry", "device_queue", "backend_queue"];
 
-/// Parses the `source` map.
+/// Parses the `source` map of a broker.
+pub(super) fn of_broker(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> ImportSource {
+    let mut source = ImportSource::default();
+    if let Some(node) = node.into_fields(&["new_broker"], path, errors).take("new_broker") {
+        let path = Path::Key(path, "new_broker");
+        source.new_sessions =
+            sessions::settings(&mut node.into_fields(&SESSION_KEYS, &path, errors), &path, errors);
+    }
+    source
+}
+
+/// Parses the `source` map of a registry.
 pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> ImportSource {
     let location = node.location;
     let mut fields = node.into_fields(&SOURCE_KEYS, path, errors);
@@ -20,7 +33,8 @@ pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Im
     }
     if let Some(node) = fields.take("new_registry") {
         let path = Path::Key(path, "new_registry");
-        let mut settings = node.into_fields(&NEW_REGISTRY_KEYS, &path, errors);
+        let mut settings = node.into_fields(&[&NEW_REGISTRY_KEYS[..], &SESSION_KEYS].concat(), &path, errors);
+        source.new_sessions = sessions::settings(&mut settings, &path, errors);
         let mut flag =
             |key| settings.take(key).and_then(|node| node.into_flag(&Path::Key(&path, key), errors));
         source.new_registry = RegistrySettings {

@@ -3,6 +3,7 @@
 use rookery_engine::input::table::{
     self, DeviceRow, DeviceTable, Field, NoHeader, TableColumn, TableOptions,
 };
+use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{Content, Key, Node};
@@ -24,12 +25,12 @@ const KNOWN_PREFIXES: [&str; 5] = ["label", "lable", "alias", "cert", "pass"];
 const YES: [&str; 6] = ["true", "yes", "1", "wahr", "vrai", "истина"];
 const NO: [&str; 6] = ["false", "no", "0", "falsch", "faux", "ложь"];
 
-/// The devices of a table, one per line; `None` if the table has no valid header.
+/// The kinds of credentials that a table has columns for, and its devices; `None` if the table has no valid header.
 pub(super) fn read<'a>(
     text: &'a str,
     file: u32,
     errors: &mut FileErrors,
-) -> Option<impl Iterator<Item = Node> + use<'a>> {
+) -> Option<(pb::PruneScope, impl Iterator<Item = Node> + use<'a>)> {
     let at = move |line: usize| Location::new(file, line, 0);
     let mut table = match table::read(text, &OPTIONS) {
         Ok(table) => table,
@@ -54,8 +55,20 @@ pub(super) fn read<'a>(
     let fields = || table.columns.iter().flat_map(|column| &column.fields);
     let has_labels = fields().any(|field| matches!(field, Field::Label(_)));
     let has_aliases = fields().any(|field| matches!(field, Field::Alias(_)));
+    let scope = pb::PruneScope {
+        certificates: fields().any(|it| {
+            matches!(it, Field::CertificateFile | Field::CertificatePem | Field::CertificateSha256)
+        }),
+        passwords: fields().any(|it| {
+            matches!(
+                it,
+                Field::PasswordFile | Field::PasswordEnv | Field::PasswordHash | Field::PasswordGenerate
+            )
+        }),
+        ..pb::PruneScope::default()
+    };
     let rows = std::mem::take(&mut table.rows).into_iter();
-    Some(rows.map(move |row| device(&table, &row, at(row.line), [has_labels, has_aliases])))
+    Some((scope, rows.map(move |row| device(&table, &row, at(row.line), [has_labels, has_aliases]))))
 }
 
 /// Ignores an unknown column with a note. A likely misspelling is an error, as it would drop labels or credentials.

@@ -58,8 +58,8 @@ pub fn import(arguments: &AwsArguments) -> Result<(ImportedFleet, ImportReport),
     registry.devices = devices(&export, &mut report);
     registry.space.sessions = GivenSessionSettings::expiring(SESSION_EXPIRY_S);
     report.took(
-        "persistent sessions that expire after an hour, the default of AWS. If the account had a longer time, change \
-         `session_expiry` in `fleet.yaml`"
+        "persistent sessions that expire after an hour, the default of AWS. If the account had a longer time, run \
+         `rookery registry update NAME --session-expiry TIME`"
             .to_owned(),
     );
     let attachments = Attachments::new(&export, &mut report);

@@ -262,8 +262,7 @@ fn keep_sessions_clean(spaces: &mut ImportedSpaces, report: &mut ImportReport) {
     }
     report.took(
         "no persistent sessions, as in Yandex IoT Core: nothing is queued for offline clients. To enable them, \
-         change `session_expiry: 0` in `fleet.yaml` to a time such as `7d` and apply it, or run `rookery \
-         registry update NAME --session-expiry 7d`. Backends that share a username then need distinct client IDs"
+         run `rookery registry update NAME --session-expiry 7d`. Backends that share a username then need distinct client IDs"
             .to_owned(),
     );
 }

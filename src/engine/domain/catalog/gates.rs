@@ -132,4 +132,7 @@ impl Gate {
     /// A put stores a CA's `strict: false`.
     /// Before: it was stored as absent.
     pub const LENIENT_AUTHORITIES: Self = Self::since(11);
+    /// A deletion leaves tombstones when its operation leaves the history, and a pruned certificate becomes restorable.
+    /// Before: the deletion was forgotten, and the certificate counted as revoked.
+    pub const TOMBSTONES: Self = Self::since(11);
 }

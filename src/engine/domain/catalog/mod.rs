@@ -79,7 +79,7 @@ pub use provisioning::external::ExternalPlan;
 pub use provisioning::external_table::{ExternalOwner, ExternalRecord};
 pub use provisioning::identity_table::IdentityChange;
 pub use provisioning::provisioning_table::{
-    NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, PutAuthorities,
+    NameRecord, Provisioned, ProvisioningBlocks, ProvisioningChange, ProvisioningItem, PutAuthorities,
 };
 pub use provisioning::revocation_table::{
     CrlIssuer, CrlUpload, IssuerRevocations, RevocationBatch, RevocationChange, RevocationPlan,
@@ -98,12 +98,15 @@ pub use queues::spool_table::{SPOOL_BYTES_MAX, SpoolEntry, SpoolItem};
 pub use record::Record;
 pub use rejection::{Limit, Rejection};
 pub use resources::aliases::AliasMatch;
+pub use resources::deletions::Deletions;
 pub use resources::new_credentials::{NewCertificate, NewCredentials, NewPassword};
 pub use resources::operation;
 pub use resources::operation::{
     IdempotencyKey, IdempotencyRecord, Operation, OperationMetadata, OperationResponse,
 };
-pub use resources::put_command::{Put, PutAttributes, PutCredentials, PutEntity, RegistryReference};
+pub use resources::put_command::{
+    PrunableKind, Put, PutAttributes, PutCredentials, PutEntity, RegistryReference,
+};
 pub use resources::put_result::{Difference, PutChange, PutResult};
 pub use resources::revivals::{Revivals, Revived};
 pub use resources::setting_table::SpaceSetting;

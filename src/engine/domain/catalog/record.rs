@@ -89,6 +89,8 @@ pub enum Record {
     Operation(Arc<Operation>),
     /// A certificate of a deleted registry, which a fleet file may register again. From format 9 on.
     RestorableCertificate(FolderId, CertificateDigest),
+    /// The key of a deleted device or credential, and the time of the deletion. From format 11 on.
+    Tombstone(FolderId, [u8; 16], Timestamp),
     /// An idempotency key.
     Idempotency(Arc<IdempotencyRecord>),
     Token(Arc<ApiToken>),
@@ -269,7 +271,7 @@ impl Catalog {
         let (pending, finished) = (&self.mailboxes.open, &self.mailboxes.done);
         let tables = [
             self.registries.len() + self.devices.weight() + self.brokers.len() + self.space_credentials.len(),
-            self.operations.len() + self.idempotency.len() + self.tokens.len(),
+            self.operations.len() + self.idempotency.len() + self.tokens.len() + self.tombstones.len(),
             self.sessions.count() + self.persistent.count(),
             self.wills.table.len() + self.spool.entries.len(),
         ];
@@ -300,6 +302,7 @@ impl Catalog {
                     .iter()
                     .map(|(folder, digest)| Record::RestorableCertificate(folder.clone(), *digest)),
             )
+            .chain(self.tombstones.iter().map(|(folder, key, at)| Record::Tombstone(folder.clone(), key, at)))
     }
 
     fn records_of_queues(&self) -> impl Iterator<Item = Record> {

@@ -34,6 +34,7 @@ use super::resources::login_index::LoginIndex;
 use super::resources::operation::{IdempotencyKey, IdempotencyRecord};
 use super::resources::operation_table::OperationTable;
 use super::resources::restorable_table::RestorableCertificates;
+use super::resources::tombstone_table::TombstoneTable;
 use super::rollouts::rollout_table::RolloutTable;
 use super::session_state::persistent_table::PersistentSessions;
 use super::session_state::shared_subscription_table::SharedSubscriptionTable;
@@ -69,6 +70,7 @@ pub struct Catalog {
     pub(super) rules: OrdMap<RegistryId, Arc<RegistryRules>>,
     pub(super) operations: OperationTable,
     pub(super) restorable: RestorableCertificates,
+    pub(super) tombstones: TombstoneTable,
     pub(super) idempotency: OrdMap<(SmolStr, IdempotencyKey), Arc<IdempotencyRecord>>,
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,

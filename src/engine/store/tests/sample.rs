@@ -466,6 +466,7 @@ pub(super) fn puts() -> [Command; 4] {
             certificates: vec![certificate(1), certificate(2)],
             passwords: vec![password("p")],
             is_all: matches!(entity, PutEntity::Device { .. }),
+            kept_kind: None,
         };
         let attributes = match entity {
             PutEntity::Broker { .. } => PutAttributes::default(),

@@ -11,11 +11,12 @@ use super::resource::{
 use super::{WireError, external, required};
 use crate::domain::authority::{Applicant, Authority, RegisteredCertificate};
 use crate::domain::catalog::{
-    Command, NameRecord, Provisioned, ProvisioningChange, ProvisioningItem, Record,
+    Command, NameRecord, Provisioned, ProvisioningBlocks, ProvisioningChange, ProvisioningItem, Record,
 };
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::revocation::SerialNumber;
+use crate::domain::timestamp::Timestamp;
 use pb::onboarding_change::Step;
 use pb::onboarding_item::{Item, Name};
 use pb::strictness_decisions::Decision;
@@ -116,6 +117,10 @@ pub(super) fn provisioning_change_to_wire(
         ProvisioningChange::Add(authority) => Step::Add(authority_to_wire(authority)),
         ProvisioningChange::Remove(name) => Step::Remove(name.to_string()),
         ProvisioningChange::Unblock(name) => Step::Unblock(name.to_string()),
+        ProvisioningChange::Block(blocks) => Step::Block(pb::ProvisioningBlocks {
+            certificates: blocks.certificates.iter().map(|it| Bytes::copy_from_slice(it)).collect(),
+            names: blocks.names.iter().map(ToString::to_string).collect(),
+        }),
         ProvisioningChange::AdmitExternal(applicant) => {
             Step::AdmitExternal(external::applicant_to_wire(applicant))
         }
@@ -140,6 +145,13 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
         Step::Add(authority) => ProvisioningChange::Add(Box::new(authority_from_wire(authority)?)),
         Step::Remove(name) => ProvisioningChange::Remove(name.into()),
         Step::Unblock(name) => ProvisioningChange::Unblock(name.into()),
+        Step::Block(blocks) => {
+            let certificates = blocks.certificates.iter().map(|it| digest(it, "removed certificate"));
+            ProvisioningChange::Block(ProvisioningBlocks {
+                certificates: certificates.collect::<Result<_, _>>()?,
+                names: blocks.names.into_iter().map(Into::into).collect(),
+            })
+        }
         Step::AdmitExternal(applicant) => {
             ProvisioningChange::AdmitExternal(Box::new(external::applicant_from_wire(applicant)?))
         }
@@ -239,4 +251,17 @@ pub(super) fn restorable_to_wire(folder: &FolderId, digest: &[u8]) -> pb::Restor
 pub(super) fn restorable_from_wire(wire: pb::RestorableCertificate) -> Result<Record, WireError> {
     let digest = digest(&wire.digest, "restorable certificate")?;
     Ok(Record::RestorableCertificate(FolderId::new(wire.folder_id), digest))
+}
+
+pub(super) fn tombstone_to_wire(folder: &FolderId, key: &[u8], at: Timestamp) -> pb::Tombstone {
+    pb::Tombstone {
+        folder_id: folder.to_string(),
+        key: Bytes::copy_from_slice(key),
+        deleted_at: at.nanoseconds,
+    }
+}
+
+pub(super) fn tombstone_from_wire(wire: pb::Tombstone) -> Result<Record, WireError> {
+    let key = wire.key[..].try_into().map_err(|_| WireError::Malformed { field: "key of a tombstone" })?;
+    Ok(Record::Tombstone(FolderId::new(wire.folder_id), key, time(wire.deleted_at)))
 }

@@ -16,7 +16,7 @@ use super::resource::{
 use super::rules::{list_to_wire, rules_from_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    Put, PutAttributes, PutAuthorities, PutCredentials, PutEntity, RegistryReference,
+    PrunableKind, Put, PutAttributes, PutAuthorities, PutCredentials, PutEntity, RegistryReference,
 };
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use pb::put::Entity;
@@ -32,6 +32,8 @@ pub(super) fn put_to_wire(put: &Put) -> pb::Put {
             certificates: put.credentials.certificates.iter().map(new_certificate_to_wire).collect(),
             passwords: put.credentials.passwords.iter().map(new_password_to_wire).collect(),
             is_all: put.credentials.is_all,
+            keeps_certificates: put.credentials.kept_kind == Some(PrunableKind::Certificates),
+            keeps_passwords: put.credentials.kept_kind == Some(PrunableKind::Passwords),
         }),
         entity: Some(entity_to_wire(&put.entity)),
     }
@@ -49,6 +51,12 @@ pub(super) fn put_from_wire(put: pb::Put) -> Result<Put, WireError> {
             certificates: certificates.collect::<Result<_, _>>()?,
             passwords: credentials.passwords.into_iter().map(new_password_from_wire).collect(),
             is_all: credentials.is_all,
+            kept_kind: match (credentials.keeps_certificates, credentials.keeps_passwords) {
+                (false, false) => None,
+                (true, false) => Some(PrunableKind::Certificates),
+                (false, true) => Some(PrunableKind::Passwords),
+                (true, true) => return Err(WireError::Malformed { field: "kept kind of credentials" }),
+            },
         },
         entity: entity_from_wire(required(put.entity, "entity")?)?,
     })

@@ -31,6 +31,7 @@ use super::persistent::{
 };
 use super::provisioning::{
     provisioning_item_from_wire, provisioning_item_to_wire, restorable_from_wire, restorable_to_wire,
+    tombstone_from_wire, tombstone_to_wire,
 };
 use super::quotas::{quotas_from_wire, quotas_to_wire};
 use super::resource::{
@@ -317,6 +318,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
         Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
         Record::Pause(pause) => Item::Pause(pause_to_wire(*pause)),
+        Record::Tombstone(folder, key, at) => Item::Tombstone(tombstone_to_wire(folder, key, *at)),
         Record::RestorableCertificate(folder, digest) => {
             Item::RestorableCertificate(restorable_to_wire(folder, digest))
         }
@@ -407,6 +409,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
             settings: storage_from_wire(required(it.settings, "settings")?)?,
         },
         Item::Pause(pause) => Record::Pause(pause_from_wire(pause)),
+        Item::Tombstone(tombstone) => tombstone_from_wire(tombstone)?,
         Item::RestorableCertificate(certificate) => restorable_from_wire(certificate)?,
         Item::DataLoss(loss) => Record::DataLoss(loss_from_wire(loss)?),
         Item::Evacuation(it) => {

@@ -1,5 +1,6 @@
 //! The CAs of each registry, and the names and certificates that were provisioned through them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -47,6 +48,14 @@ pub struct NameRecord {
     pub is_blocked: bool,
 }
 
+/// Certificates and names that provisioning rejects.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ProvisioningBlocks {
+    /// By [`crate::domain::authority::identity`].
+    pub certificates: Vec<CertificateDigest>,
+    pub names: Vec<SmolStr>,
+}
+
 /// One snapshot record of [`Provisioning`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProvisioningItem {
@@ -90,6 +99,15 @@ impl Provisioning {
             self.name_of_device.insert(provisioned.device.clone(), name.clone());
         }
         self.names.insert(name, record);
+    }
+
+    /// Does not block a name that belongs to a provisioned device.
+    pub(super) fn block(&mut self, blocks: ProvisioningBlocks) {
+        self.retired.extend(blocks.certificates);
+        for name in blocks.names {
+            let record = self.names.entry(name).or_default();
+            record.is_blocked |= record.provisioned.is_none();
+        }
     }
 
     fn items(&self) -> impl Iterator<Item = ProvisioningItem> {
@@ -187,6 +205,14 @@ impl ProvisioningTable {
         self.by_registry.values().map(Arc::as_ref).filter(move |known| known.keys.contains(&key))
     }
 
+    /// The blocked names of a registry, and the removed certificates that its CAs reject.
+    pub(super) fn blocks_of(&self, registry: &RegistryId) -> (Vec<SmolStr>, BTreeSet<CertificateDigest>) {
+        let Some(known) = self.get(registry) else { return Default::default() };
+        let names = known.names.iter().filter(|(_, it)| it.is_blocked).map(|(name, _)| name.clone());
+        let holders = known.authorities.iter().flat_map(|it| self.of_key(it.key_digest)).chain([known]);
+        (names.collect(), holders.flat_map(|it| &it.retired).copied().collect())
+    }
+
     /// Removes a deleted registry, but keeps its revocations in case another registry adds the same CA.
     pub(in crate::domain::catalog) fn remove(&mut self, registry: &RegistryId) {
         let Some(Provisioning { names, retired, keys, .. }) = self.get(registry).cloned() else { return };
@@ -214,6 +240,8 @@ pub enum ProvisioningChange {
     Remove(SmolStr),
     /// Lets the name of a deleted device be provisioned again.
     Unblock(SmolStr),
+    /// Adds the blocks of an export. The registry may not exist yet. From format 11 on.
+    Block(ProvisioningBlocks),
     /// Adds a client's certificate to its device, unless the certificate is already registered.
     Admit(Box<Applicant>),
     /// Links or creates the device of an external identity, and updates its labels. From format 4 on.

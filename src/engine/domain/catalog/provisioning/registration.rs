@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::provisioning_table::{NameRecord, Provisioned, Provisioning, ProvisioningChange};
+use super::provisioning_table::{
+    NameRecord, Provisioned, Provisioning, ProvisioningBlocks, ProvisioningChange,
+};
 use crate::domain::authority::{Applicant, Authority, ProvisioningError, identity};
 use crate::domain::catalog::command::CreateDevice;
 use crate::domain::catalog::entity::{Device, Owner, RegistryStatus, Resource, TopicAliases};
@@ -55,6 +57,21 @@ impl Catalog {
         self.provisioning.get(registry)?.names.get(name)
     }
 
+    /// The blocks that an export of the registry carries. They omit the certificates that its devices have, so that
+    /// the export can register those. This may visit every device of the registry, so call it on a view.
+    pub fn provisioning_blocks(&self, registry: &RegistryId) -> ProvisioningBlocks {
+        let (names, mut certificates) = self.provisioning.blocks_of(registry);
+        if !certificates.is_empty() {
+            for device in self.devices_of_registry(registry, &PageRequest::first(usize::MAX)).items {
+                for held in self.certificates_of(&Owner::Device(device.id.clone())).unwrap_or_default() {
+                    certificates.remove(&held.digest);
+                    certificates.remove(&identity(held));
+                }
+            }
+        }
+        ProvisioningBlocks { certificates: certificates.into_iter().collect(), names }
+    }
+
     /// Whether a certificate was revoked in this registry, or in another one that has or had one of its CAs.
     pub(in crate::domain::catalog) fn is_revoked_in(
         &self,
@@ -97,6 +114,10 @@ impl Catalog {
                 let record = self.provisioning.get_mut(registry).and_then(|known| known.names.get_mut(&name));
                 let record = record.filter(|record| record.is_blocked);
                 record.ok_or_else(|| not_found(Resource::BlockedName, &name))?.is_blocked = false;
+                Ok(())
+            }
+            ProvisioningChange::Block(blocks) => {
+                self.provisioning.get_or_insert(registry).block(blocks);
                 Ok(())
             }
             ProvisioningChange::Admit(applicant) => self.admit(registry, *applicant, events),

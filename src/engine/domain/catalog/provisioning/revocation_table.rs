@@ -133,6 +133,11 @@ impl RevocationTable {
         self.by_key.get(key_digest)
     }
 
+    /// The revocations of each CA.
+    pub fn issuers(&self) -> impl Iterator<Item = &IssuerRevocations> {
+        self.by_key.values()
+    }
+
     /// The CAs with the claimed issuer's name that reject the serial number. A match proves nothing until the
     /// certificate's signature is verified, because two CAs can share a name and serial numbers.
     pub fn issuers_listing(&self, claimed: IssuedSerial) -> impl Iterator<Item = &Arc<CrlIssuer>> {
@@ -164,7 +169,10 @@ impl RevocationTable {
     }
 
     /// Splits what is new in an upload into batches. `folder` is that of the upload's registry.
-    pub(super) fn plan(
+    ///
+    /// # Errors
+    /// [`Rejection::TooMany`].
+    pub fn plan(
         &self,
         upload: &CrlUpload,
         folder: FolderId,

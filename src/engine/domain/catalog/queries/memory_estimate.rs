@@ -13,6 +13,7 @@ const DEVICE_BYTES: u64 = 260;
 /// Without the PEM text.
 const CERTIFICATE_BYTES: u64 = 280;
 const RESTORABLE_CERTIFICATE_BYTES: u64 = 70;
+const TOMBSTONE_BYTES: u64 = 80;
 const PASSWORD_BYTES: u64 = 170;
 const SESSION_BYTES: u64 = 400;
 /// With a few subscriptions.
@@ -38,6 +39,7 @@ impl Catalog {
             (Devices, self.devices.len(), DEVICE_BYTES),
             (Credentials, self.certificate_count(), CERTIFICATE_BYTES),
             (Credentials, self.restorable.len(), RESTORABLE_CERTIFICATE_BYTES),
+            (Credentials, self.tombstones.len(), TOMBSTONE_BYTES),
             (Credentials, self.devices.password_count(), PASSWORD_BYTES),
             (Sessions, self.sessions.count(), SESSION_BYTES),
             (Sessions, self.persistent.count(), PACKED_SESSION_BYTES),

@@ -122,12 +122,13 @@ impl Catalog {
     }
 
     /// Removes some expired operations and idempotency keys. Ticks count running time, so that a clock that jumps
-    /// ahead does not erase the deletions that `apply` warns about.
+    /// ahead does not erase the history.
     pub(in crate::domain::catalog) fn expire_history(&mut self, now: Timestamp) {
         let Some(retention_s) = self.tick_retention_s() else { return };
         let count_max = REMOVED_PER_TICK_MAX.get();
-        self.operations
-            .remove_expired(count_max, |it| self.running_time.deadline(it.created_at, retention_s) < now);
+        self.remove_expired_operations(count_max, |catalog, at| {
+            catalog.running_time.deadline(at, retention_s) < now
+        });
         // A key that is older than every operation can no longer answer a retry.
         let oldest = self.operations.oldest().map(|it| it.created_at);
         self.remove_expired_keys(count_max, |at| oldest.is_none_or(|oldest| at < oldest));
@@ -153,10 +154,24 @@ impl Catalog {
     /// Removes a bounded number of expired operations and idempotency keys.
     fn forget_expired(&mut self, now: Timestamp) {
         let CatalogLimits { operation_retention_s, idempotency_retention_s, .. } = self.limits;
-        self.operations.remove_expired(REMOVED_PER_MUTATION_MAX, |it| {
-            is_expired(it.created_at, operation_retention_s, now)
+        self.remove_expired_operations(REMOVED_PER_MUTATION_MAX, |_, at| {
+            is_expired(at, operation_retention_s, now)
         });
         self.remove_expired_keys(REMOVED_PER_MUTATION_MAX, |at| is_expired(at, idempotency_retention_s, now));
+    }
+
+    /// Removes at most `count_max` operations, oldest first, while `is_expired` holds for their time.
+    fn remove_expired_operations(&mut self, count_max: usize, is_expired: impl Fn(&Self, Timestamp) -> bool) {
+        for _ in 0..count_max {
+            let oldest = self.operations.oldest().filter(|it| is_expired(self, it.created_at));
+            let Some(oldest) = oldest.cloned() else { break };
+            self.remove_operation(&oldest);
+        }
+    }
+
+    fn remove_operation(&mut self, operation: &Operation) {
+        self.record_tombstones(operation);
+        self.operations.remove(operation);
     }
 
     fn remove_expired_keys(&mut self, count_max: usize, is_expired: impl Fn(Timestamp) -> bool) {
@@ -177,14 +192,14 @@ impl Catalog {
         let surplus = usize::try_from((held().count() as u64).saturating_sub(kept)).unwrap_or(usize::MAX);
         let oldest = held().take(surplus.min(REMOVED_PER_MUTATION_MAX)).cloned();
         for oldest in oldest.collect::<Vec<_>>() {
-            self.operations.remove(&oldest);
+            self.remove_operation(&oldest);
         }
         for _ in 0..REMOVED_PER_MUTATION_MAX {
             if (self.operations.len() as u64) < self.limits.operations_max.max(1) {
                 break;
             }
             let Some(oldest) = self.operations.oldest().cloned() else { break };
-            self.operations.remove(&oldest);
+            self.remove_operation(&oldest);
         }
     }
 

@@ -8,6 +8,7 @@
 //! brokers have [`space_settings`], which the [`setting_table`] lists.
 //! The [`operation_table`] holds the history, with a [`device_version`] for each change of a device.
 //! Operations describe their [`removals`], and the [`removal_index`] finds the [`revivals`] of a fleet file.
+//! Explicit [`deletions`] outlast the history in the [`tombstone_table`].
 //! The [`restorable_table`] lets a fleet file rebuild a registry whose deletion has left the history.
 //! [`expiries`] and the [`expiry_index`] count expiring device certificates.
 
@@ -17,6 +18,7 @@ pub(super) mod attributes;
 pub(super) mod brokers;
 pub(super) mod credential_lookup;
 pub(super) mod credentials;
+pub(super) mod deletions;
 pub(super) mod device_table;
 mod device_version;
 pub(super) mod devices;
@@ -43,3 +45,4 @@ pub(super) mod rules;
 pub(super) mod setting_table;
 pub(super) mod space_settings;
 pub(super) mod tokens;
+pub(super) mod tombstone_table;

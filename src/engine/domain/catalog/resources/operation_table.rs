@@ -79,14 +79,6 @@ impl OperationTable {
         self.uncount(operation);
     }
 
-    /// Removes at most `count_max` operations, oldest first, while `is_expired` holds.
-    pub(super) fn remove_expired(&mut self, count_max: usize, is_expired: impl Fn(&Operation) -> bool) {
-        for _ in 0..count_max {
-            let Some(oldest) = self.oldest().filter(|it| is_expired(it)).cloned() else { break };
-            self.remove(&oldest);
-        }
-    }
-
     /// The oldest plain updates that are not needed, up to about `bytes` of memory.
     pub(super) fn oldest_plain_updates(
         &self,

@@ -59,6 +59,22 @@ pub struct PutCredentials {
     pub passwords: Vec<NewPassword>,
     /// Whether to remove all other credentials of the entity.
     pub is_all: bool,
+    /// With `is_all`: the kind that is not removed. From format 11 on.
+    pub kept_kind: Option<PrunableKind>,
+}
+
+/// A kind of credential that a fleet file may list in full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PrunableKind {
+    Certificates,
+    Passwords,
+}
+
+impl PutCredentials {
+    /// Whether unlisted credentials of this kind are removed.
+    pub fn prunes(&self, kind: PrunableKind) -> bool {
+        self.is_all && self.kept_kind != Some(kind)
+    }
 }
 
 /// The fields that are specific to one kind of entity.

@@ -9,12 +9,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::operation::{Operation, OperationMetadata, Removal};
 use crate::domain::credential::CertificateDigest;
-use crate::domain::id::{FolderId, RegistryId};
+use crate::domain::id::{FolderId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// A truncated SHA-256 of a search key, which needs much less memory than the key's strings. Every search key includes
-/// the folder, so a search never finds an operation of another folder.
-pub(super) type RemovalKey = [u8; 16];
+/// the folder, so a search never finds an operation of another folder. Tombstones store keys, so they must not change.
+pub(in crate::domain::catalog) type RemovalKey = [u8; 16];
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct RemovalIndex {
@@ -132,6 +132,11 @@ pub(super) fn owner_keys(
 
 pub(super) fn certificate_key(folder: &FolderId, digest: &CertificateDigest) -> RemovalKey {
     key_of(&["certificate".as_bytes(), folder.as_str().as_bytes(), digest.as_slice()])
+}
+
+/// `owner` is one of the [`owner_keys`].
+pub(super) fn password_key(owner: &RemovalKey, id: &PasswordId) -> RemovalKey {
+    key_of(&["password".as_bytes(), owner.as_slice(), id.as_str().as_bytes()])
 }
 
 fn key_of(parts: &[&[u8]]) -> RemovalKey {

@@ -1,5 +1,5 @@
-//! The certificates that were revoked only because their registry was torn down: first its devices were deleted, and
-//! then the registry. A fleet file may register them again in the same folder.
+//! The certificates that were revoked only because a fleet file pruned them, or because their registry was torn down:
+//! first its devices were deleted, and then the registry. A fleet file may register them again in the same folder.
 //!
 //! Revocations are permanent, so these exceptions must outlast the operation history too.
 

@@ -1,5 +1,5 @@
 //! Finds the deleted devices and credentials that a [`Put`] would bring back. These are queries for the API: the state
-//! machine applies a put regardless of them.
+//! machine applies a put regardless of them. [`super::deletions`] selects those that must stay deleted.
 
 use super::new_credentials::{NewCertificate, NewPassword};
 use super::operation::{Operation, OperationMetadata, OperationResponse, Removal};
@@ -30,22 +30,22 @@ pub enum Revived {
 pub struct Revivals {
     /// What the put brings back, and when each was deleted.
     pub revived: Vec<(Revived, Timestamp)>,
-    /// The certificates that provisioning has recorded as revoked. The caller must leave them out.
+    /// The certificates that provisioning has recorded as revoked.
     pub revoked: Vec<NewCertificate>,
     /// Those of `revoked` that a fleet file pruned, as far as the operation history shows.
     pub pruned: Vec<Fingerprint>,
 }
 
 /// The entity that a put creates or updates.
-struct PutSubject<'a> {
-    owner: Owner,
-    name: &'a str,
-    folder: &'a FolderId,
+pub(super) struct PutSubject<'a> {
+    pub(super) owner: Owner,
+    pub(super) name: &'a str,
+    pub(super) folder: &'a FolderId,
     /// The registry of a device.
-    registry: Option<&'a Registry>,
-    exists: bool,
+    pub(super) registry: Option<&'a Registry>,
+    pub(super) exists: bool,
     /// Whether the put gives no ID, so that an entity with the same name and another ID is its predecessor.
-    is_by_name: bool,
+    pub(super) is_by_name: bool,
 }
 
 impl Catalog {
@@ -104,7 +104,7 @@ impl Catalog {
 
     /// Whether a fleet file made this removal, and nobody has explicitly deleted the device since. The earlier
     /// certificates of a stolen device must not look safe to restore.
-    fn is_only_pruned(&self, operation: &Operation, removal: &Removal) -> bool {
+    pub(super) fn is_only_pruned(&self, operation: &Operation, removal: &Removal) -> bool {
         let keys = owner_keys(&removal.folder_id, operation.metadata.entity_id(), "", None);
         let newest_first =
             keys.into_iter().flat_map(|key| self.operations.removals.find(key)).take(REMOVALS_READ_MAX);
@@ -125,7 +125,7 @@ impl Catalog {
     }
 
     /// Returns `None` if the registry of a device is missing, or the ID is taken. The put will then be rejected.
-    fn subject_of<'a>(&'a self, put: &'a Put) -> Option<PutSubject<'a>> {
+    pub(super) fn subject_of<'a>(&'a self, put: &'a Put) -> Option<PutSubject<'a>> {
         let name = put.attributes.name.as_deref().unwrap_or_default();
         let (folder, registry, namesake) = match &put.entity {
             PutEntity::Registry { folder_id, .. } => {
@@ -161,7 +161,7 @@ impl Catalog {
     }
 
     /// The removals from the entity and its predecessors, newest first.
-    fn removals_of(&self, subject: &PutSubject<'_>) -> Vec<(&Operation, &Removal)> {
+    pub(super) fn removals_of(&self, subject: &PutSubject<'_>) -> Vec<(&Operation, &Removal)> {
         if self.operations.removals.is_empty() {
             return Vec::new();
         }
@@ -237,7 +237,7 @@ impl Catalog {
     }
 
     /// Without a [`Removal`], only an earlier operation can show that the ID belonged to a device of this registry.
-    fn device_deleted_before_format_7(&self, subject: &PutSubject<'_>) -> Option<Timestamp> {
+    pub(super) fn device_deleted_before_format_7(&self, subject: &PutSubject<'_>) -> Option<Timestamp> {
         let (registry, id) = (&subject.registry?.id, subject.owner.id());
         let (mut is_in_registry, mut deleted_at) = (false, None);
         for operation in self.operations.by_entity.of(id) {

@@ -166,7 +166,7 @@ fn put() -> impl Strategy<Value = Put> {
             let (certificates, passwords) = (vec![certificate(number)], vec![password(password_id)]);
             let mut put = Put {
                 entity,
-                credentials: PutCredentials { certificates, passwords, is_all },
+                credentials: PutCredentials { certificates, passwords, is_all, kept_kind: None },
                 ..super::put::device(name)
             };
             put.attributes.id = id.map(Into::into);

@@ -3,6 +3,7 @@
 mod alias_cases;
 mod applications;
 mod copied_labels;
+mod deletions;
 mod determinism;
 mod device_search;
 mod entries;

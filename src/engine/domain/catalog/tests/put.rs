@@ -68,8 +68,12 @@ fn texts(texts: &[&str]) -> Vec<String> {
 #[test]
 fn an_entity_is_created_once_and_then_only_changed() {
     let mut fixture = Fixture::new();
-    let credentials =
-        PutCredentials { certificates: vec![certificate(1)], passwords: vec![password("p")], is_all: false };
+    let credentials = PutCredentials {
+        certificates: vec![certificate(1)],
+        passwords: vec![password("p")],
+        is_all: false,
+        kept_kind: None,
+    };
     let put = |name: &str, label: &str| {
         let mut put = Put { credentials: credentials.clone(), ..device(name) };
         put.attributes.labels = Some(Labels::parse([("role", label)]).expect("valid"));
@@ -137,7 +141,10 @@ fn credentials_are_removed_only_if_the_list_is_complete() {
     let with = |certificates: &[u8], passwords: &[&str], is_all| {
         let certificates = certificates.iter().map(|number| certificate(*number)).collect();
         let passwords = passwords.iter().map(|id| password(id)).collect();
-        Put { credentials: PutCredentials { certificates, passwords, is_all }, ..device("x") }
+        Put {
+            credentials: PutCredentials { certificates, passwords, is_all, kept_kind: None },
+            ..device("x")
+        }
     };
     fixture.put(with(&[1, 2], &["p"], false)).expect("it is created");
     assert_eq!(fixture.changed(with(&[1], &[], false)).0, PutChange::Unchanged);

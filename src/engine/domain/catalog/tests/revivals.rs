@@ -9,7 +9,7 @@ use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, R
 use crate::domain::timestamp::Timestamp;
 
 /// A device of registry `r`, identified by name, with a certificate and the password `p`.
-fn pump(name: &str, number: u8) -> Put {
+pub(super) fn pump(name: &str, number: u8) -> Put {
     let mut put = put::device(name);
     put.credentials.certificates = vec![certificate(number)];
     put.credentials.passwords = vec![password("p")];
@@ -21,7 +21,7 @@ pub(super) fn with_id(id: &str, mut put: Put) -> Put {
     put
 }
 
-fn in_registry(id: &str, mut put: Put) -> Put {
+pub(super) fn in_registry(id: &str, mut put: Put) -> Put {
     if let PutEntity::Device { registry, .. } = &mut put.entity {
         *registry = RegistryReference::Id(RegistryId::new(id));
     }
@@ -33,15 +33,15 @@ pub(super) fn pruning(mut put: Put) -> Put {
     put
 }
 
-fn delete(id: &str) -> Change {
+pub(super) fn delete(id: &str) -> Change {
     Change::DeleteDevice { id: DeviceId::new(id) }
 }
 
-fn delete_certificate(from: &str, number: u8) -> Change {
+pub(super) fn delete_certificate(from: &str, number: u8) -> Change {
     Change::DeleteCertificate { owner: owner(from), fingerprint: certificate(number).fingerprint }
 }
 
-fn delete_password(from: &str) -> Change {
+pub(super) fn delete_password(from: &str) -> Change {
     Change::DeletePassword { owner: owner(from), id: PasswordId::new("p") }
 }
 
@@ -178,7 +178,7 @@ fn a_revoked_certificate_is_listed_unless_it_is_registered_or_moving() {
     assert_eq!(fixture.catalog.revivals(&pump("y", 1), fixture.now(), &[]), pruned);
 }
 
-fn expire_history(fixture: &mut Fixture) {
+pub(super) fn expire_history(fixture: &mut Fixture) {
     fixture.step += fixture.catalog.limits.operation_retention_s * 1_000_000 + 1;
     fixture.done(Change::EnableRegistry { id: RegistryId::new("r2") });
     assert_eq!(fixture.catalog.operation_count(), 1);

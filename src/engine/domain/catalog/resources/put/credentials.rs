@@ -11,7 +11,7 @@ use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::credentials::{new_certificate, new_password};
 use crate::domain::catalog::resources::held_credentials::Credentials;
 use crate::domain::catalog::resources::new_credentials::{NewCertificate, NewPassword};
-use crate::domain::catalog::resources::put_command::PutCredentials;
+use crate::domain::catalog::resources::put_command::{PrunableKind, PutCredentials};
 use crate::domain::catalog::resources::put_result::Difference;
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::credential::Fingerprint;
@@ -39,7 +39,7 @@ impl Catalog {
         let nothing = Credentials::default();
         let held = self.credentials_of(owner).unwrap_or(&nothing);
         let mut plan = CredentialsPlan::default();
-        if wanted.is_all {
+        if wanted.prunes(PrunableKind::Certificates) {
             // Keep a provisioned certificate, because fleet files do not list those.
             let provisioned = if let Owner::Device(id) = owner { self.provisioned(id) } else { None };
             let certificates = held.certificates.iter().filter(|held| {
@@ -47,6 +47,8 @@ impl Catalog {
                     && !wanted.certificates.iter().any(|certificate| certificate.digest == held.digest)
             });
             plan.removed_certificates = certificates.map(|held| held.fingerprint.clone()).collect();
+        }
+        if wanted.prunes(PrunableKind::Passwords) {
             let passwords = held.passwords.iter();
             let passwords =
                 passwords.filter(|held| !wanted.passwords.iter().any(|password| password.id == held.id));

@@ -132,7 +132,8 @@ pub(super) fn scenario_certificates(device: usize) -> [NewCertificate; 2] {
 pub(super) fn put_with(id: &str, registry: &str, certificates: Vec<NewCertificate>) -> Put {
     let mut put = put::device(&device_name(id));
     put.attributes.id = Some(id.into());
-    put.credentials = PutCredentials { certificates, passwords: vec![password("p")], is_all: false };
+    put.credentials =
+        PutCredentials { certificates, passwords: vec![password("p")], is_all: false, kept_kind: None };
     if let PutEntity::Device { registry: reference, .. } = &mut put.entity {
         *reference = RegistryReference::Id(RegistryId::new(registry));
     }

@@ -160,6 +160,7 @@ impl Generator {
                 certificates: Vec::new(),
                 passwords: vec![password("p")],
                 is_all: self.one_in(2),
+                kept_kind: None,
             },
             ..put::device(&device_name(id))
         };

@@ -1,0 +1,277 @@
+//! Exports the revocations that concern a registry, and loads them into another cluster.
+//!
+//! They are loaded only before a put that creates the registry or adds a CA. So a CA never provisions before its
+//! revocations are complete, an interrupted load is repeated, and a later `apply` undoes no `unblock` and no release of
+//! a hold.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use rookery_engine::clock;
+use rookery_engine::domain::authority::Authority;
+use rookery_engine::domain::catalog::{
+    Catalog, Command, CrlUpload, IssuerRevocations, ProvisioningBlocks, ProvisioningChange, Put, PutChange,
+    PutEntity, Registry, Rejection, Resource,
+};
+use rookery_engine::domain::hex;
+use rookery_engine::domain::id::{FolderId, RegistryId};
+use rookery_engine::domain::name::check_name;
+use rookery_engine::domain::revocation::{IssuerHint, RevocationList, SerialNumber};
+use rookery_engine::store::CatalogHandle;
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::target::PutTarget;
+use crate::api::convert::authority::{authority, time_text};
+use crate::api::error::ApiError;
+use crate::api::validate::FieldViolation;
+
+/// The key in a fleet file.
+pub(super) const FIELD: &str = "revocations";
+/// What needs a global admin.
+pub(super) const LOADED_REVOCATIONS: &str = "the revocations of a new registry or CA";
+
+/// The most values in one message or log entry, which then has at most 140 KiB.
+const VALUES_MAX: usize = 2000;
+/// The memory limit for the revocations of one call: about four million certificates.
+const CALL_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// A CA's key rarely has more than one name.
+const SUBJECTS_MAX: usize = 100;
+
+/// The messages that precede a registry in an export. This may visit every device of the registry.
+pub(super) fn export(catalog: &Catalog, registry: &Registry) -> Vec<pb::Revocations> {
+    let ProvisioningBlocks { certificates, names } = catalog.provisioning_blocks(&registry.id);
+    let mut parts = Vec::new();
+    for chunk in certificates.chunks(VALUES_MAX) {
+        let certificates = chunk.iter().map(|it| hex::encode(it)).collect();
+        parts.push(pb::Revocations { certificates, ..pb::Revocations::default() });
+    }
+    for chunk in names.chunks(VALUES_MAX) {
+        let blocked_names = chunk.iter().map(ToString::to_string).collect();
+        parts.push(pb::Revocations { blocked_names, ..pb::Revocations::default() });
+    }
+    for stored in catalog.revocations().issuers().filter(|it| belongs_to(catalog, it, registry)) {
+        parts.extend(stored.revocations.lists().iter().flat_map(|list| list_to_pb(stored, list)));
+    }
+    parts
+}
+
+/// CRLs belong to the registry that has their CA. Those of a removed CA still reject registered certificates, so they
+/// go with the registry that stored them, or else with the first one of its folder.
+fn belongs_to(catalog: &Catalog, stored: &IssuerRevocations, registry: &Registry) -> bool {
+    let issuer = &stored.issuer;
+    if catalog.authorities_of(&registry.id).iter().any(|it| it.key_digest == issuer.key_digest) {
+        return true;
+    }
+    if registry.attributes.folder_id != issuer.folder
+        || catalog.all_authorities().any(|(_, it)| it.key_digest == issuer.key_digest)
+    {
+        return false;
+    }
+    let of_folder = || catalog.all_registries().filter(|it| it.attributes.folder_id == issuer.folder);
+    let holder = of_folder().find(|it| it.id == issuer.registry).or_else(|| of_folder().next());
+    holder.is_some_and(|it| it.id == registry.id)
+}
+
+fn list_to_pb(stored: &IssuerRevocations, list: &RevocationList) -> Vec<pb::Revocations> {
+    let empty = pb::Revocations {
+        authority: stored.issuer.certificate.to_string(),
+        subjects: stored.issuer.subjects.iter().map(|it| hex::encode(it)).collect(),
+        distribution_point: hex::encode(&list.distribution_point),
+        this_update: time_text(list.this_update_s),
+        next_update: list.next_update_s.map(time_text).unwrap_or_default(),
+        ..pb::Revocations::default()
+    };
+    let texts = |numbers: &[SerialNumber]| -> Vec<String> {
+        let digits = numbers.iter().map(|it| if it.as_bytes().is_empty() { &[0][..] } else { it.as_bytes() });
+        digits.map(hex::encode).collect()
+    };
+    let revoked = list.revoked.chunks(VALUES_MAX);
+    let revoked = revoked.map(|it| pb::Revocations { revoked_serial_numbers: texts(it), ..empty.clone() });
+    let held = list.held.chunks(VALUES_MAX);
+    let held = held.map(|it| pb::Revocations { held_serial_numbers: texts(it), ..empty.clone() });
+    let parts: Vec<_> = revoked.chain(held).collect();
+    if parts.is_empty() { vec![empty] } else { parts }
+}
+
+/// The revocations that precede one registry.
+#[derive(Default)]
+pub(super) struct ListedRevocations {
+    blocks: ProvisioningBlocks,
+    /// By the CA's key digest.
+    crls: BTreeMap<[u8; 32], ListedCrls>,
+}
+
+struct ListedCrls {
+    authority: Authority,
+    subjects: Vec<IssuerHint>,
+    lists: Vec<RevocationList>,
+}
+
+/// Collects revocations until their registry arrives.
+#[derive(Default)]
+pub(super) struct PendingRevocations {
+    listed: Option<Result<Box<ListedRevocations>, FieldViolation>>,
+    call_bytes: usize,
+}
+
+impl PendingRevocations {
+    pub fn add(&mut self, part: &pb::Revocations) {
+        self.call_bytes += part.encoded_len();
+        let Ok(listed) = self.listed.get_or_insert_with(|| Ok(Box::default())) else { return };
+        let added = match self.call_bytes > CALL_BYTES_MAX {
+            true => Err(format!("must have at most {CALL_BYTES_MAX} bytes in one call")),
+            false => listed.add(part),
+        };
+        if let Err(rule) = added {
+            self.listed = Some(Err(FieldViolation::new(FIELD, rule)));
+        }
+    }
+
+    /// The revocations for the next object, or the first error in them.
+    pub fn take(&mut self, is_registry: bool) -> Result<Option<Box<ListedRevocations>>, FieldViolation> {
+        match self.listed.take() {
+            Some(_) if !is_registry => Err(FieldViolation::new(FIELD, "must be followed by a registry")),
+            listed => listed.transpose(),
+        }
+    }
+}
+
+impl ListedRevocations {
+    fn add(&mut self, part: &pb::Revocations) -> Result<(), String> {
+        for text in &part.certificates {
+            self.blocks.certificates.push(bytes("certificates", text)?);
+        }
+        for name in part.blocked_names.iter().filter(|it| !it.is_empty()) {
+            check_name(name).map_err(|error| format!("blocked_names: {error}"))?;
+            self.blocks.names.push(name.into());
+        }
+        let serial_numbers = part.revoked_serial_numbers.len() + part.held_serial_numbers.len();
+        if part.authority.is_empty() && serial_numbers == 0 {
+            return Ok(());
+        }
+        let (name, certificate) = (FIELD.to_owned(), part.authority.clone());
+        let entry = pb::authority_list::Entry { name, certificate, ..Default::default() };
+        let authority = authority(&entry, clock::now()).map_err(|error| format!("authority: {error}"))?;
+        if !(1..=SUBJECTS_MAX).contains(&part.subjects.len()) {
+            return Err(format!("subjects must have 1 to {SUBJECTS_MAX} entries"));
+        }
+        let subjects = part.subjects.iter().map(|it| bytes("subjects", it)).collect::<Result<_, _>>()?;
+        let next_update = Some(&part.next_update).filter(|it| !it.is_empty());
+        let list = RevocationList {
+            distribution_point: bytes("distribution_point", &part.distribution_point)?,
+            this_update_s: seconds("this_update", &part.this_update)?,
+            next_update_s: next_update.map(|it| seconds("next_update", it)).transpose()?,
+            revoked: serial_numbers_of(&part.revoked_serial_numbers)?,
+            held: serial_numbers_of(&part.held_serial_numbers)?,
+        };
+        let known = self.crls.entry(authority.key_digest);
+        known.or_insert(ListedCrls { authority, subjects, lists: Vec::new() }).lists.push(list);
+        Ok(())
+    }
+
+    /// Stores the revocations that `put` needs first, and describes them for the plan. `cluster` is the real catalog,
+    /// even in a dry run.
+    pub async fn load(
+        &self,
+        put: &Put,
+        target: &PutTarget,
+        cluster: &CatalogHandle,
+        is_global_admin: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let PutEntity::Registry { folder_id, authorities, .. } = &put.entity else { return Ok(Vec::new()) };
+        let view = target.read(Catalog::clone);
+        let planned = view.plan_put(put)?.into_result();
+        let (registry, is_new) = (RegistryId::new(planned.id.as_str()), planned.change == PutChange::Created);
+        let listed_keys = authorities.iter().flat_map(|it| &it.list).map(|it| it.key_digest);
+        let held = view.authorities_of(&registry);
+        let new_keys: Vec<_> =
+            listed_keys.filter(|key| held.iter().all(|it| it.key_digest != *key)).collect();
+        if !is_new && new_keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        // They are not signed, and a CRL rejects certificates in every folder.
+        if !is_global_admin {
+            return Err(ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS));
+        }
+        let mut details = Vec::new();
+        let ProvisioningBlocks { certificates, names } = &self.blocks;
+        for blocks in self.block_batches() {
+            let command = Command::ChangeOnboarding(registry.clone(), ProvisioningChange::Block(blocks));
+            cluster.until_writable(&command).await?;
+            target.make(&command).await?;
+        }
+        let mut serial_numbers = 0;
+        for crls in self.crls.iter().filter(|(key, _)| is_new || new_keys.contains(*key)).map(|(_, it)| it) {
+            crls.store(&registry, folder_id, target).await?;
+            serial_numbers += crls.lists.iter().map(|it| it.revoked.len() + it.held.len()).sum::<usize>();
+        }
+        for (what, count) in [
+            ("revoked serial numbers", serial_numbers),
+            ("revoked certificates", certificates.len()),
+            ("blocked names", names.len()),
+        ] {
+            details.extend((count > 0).then(|| format!("{what}: {count}")));
+        }
+        Ok(details)
+    }
+
+    fn block_batches(&self) -> Vec<ProvisioningBlocks> {
+        let certificates = self.blocks.certificates.chunks(VALUES_MAX);
+        let names = self.blocks.names.chunks(VALUES_MAX);
+        certificates
+            .map(|it| ProvisioningBlocks { certificates: it.to_vec(), names: Vec::new() })
+            .chain(names.map(|it| ProvisioningBlocks { certificates: Vec::new(), names: it.to_vec() }))
+            .collect()
+    }
+}
+
+impl ListedCrls {
+    /// Merges the lists into what is stored for the CA's key, like uploaded CRLs.
+    async fn store(
+        &self,
+        registry: &RegistryId,
+        folder: &FolderId,
+        target: &PutTarget,
+    ) -> Result<(), ApiError> {
+        for subject in &self.subjects {
+            let upload = CrlUpload {
+                registry: registry.clone(),
+                authority: self.authority.clone(),
+                adds_authority: false,
+                subject: *subject,
+                lists: self.lists.clone(),
+                has_deadline: true,
+            };
+            let (table, folder) = (target.read(|it| it.revocations().clone()), folder.clone());
+            let now_s = clock::now().seconds().cast_signed();
+            let planning = tokio::task::spawn_blocking(move || table.plan(&upload, folder, now_s));
+            // Only a shutdown cancels the task.
+            let interrupted = || Rejection::ChangedConcurrently {
+                resource: Resource::Registry,
+                name: registry.as_str().into(),
+            };
+            for change in planning.await.map_err(|_| interrupted())??.changes {
+                target.make(&Command::ChangeRevocations(change)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn bytes<const COUNT: usize>(key: &str, text: &str) -> Result<[u8; COUNT], String> {
+    hex::decode(text).ok_or_else(|| format!("{key}: must be {} lower-case hex digits", 2 * COUNT))
+}
+
+fn seconds(key: &str, text: &str) -> Result<i64, String> {
+    let time = text.parse::<prost_types::Timestamp>();
+    time.map(|it| it.seconds).map_err(|_| format!("{key}: must be a time such as 2026-03-24T09:55:21Z"))
+}
+
+fn serial_numbers_of(texts: &[String]) -> Result<Vec<SerialNumber>, String> {
+    let number = |text: &String| {
+        let digits = hex::decode::<20>(&format!("{text:0>40}")).filter(|_| !text.is_empty());
+        digits.map(|it| SerialNumber::new(&it))
+    };
+    let numbers: Option<_> = texts.iter().map(number).collect();
+    numbers.ok_or_else(|| "a serial number must be 1 to 40 lower-case hex digits".to_owned())
+}
