@@ -7,6 +7,7 @@ use rookery_engine::domain::plain_text;
 
 use super::arguments::cluster::Confirmed;
 use super::commands::CommandContext;
+use super::effect::CommandEffect;
 use super::error::CliError;
 use super::output::{note, terminal};
 
@@ -35,6 +36,10 @@ impl CommandContext {
     /// In a protected context, shows the extent of a change and asks, or fails without a terminal. The command then
     /// asks no further question. `extent` continues the sentence "This command will".
     pub(crate) async fn approve(&mut self, extent: &str) -> Result<(), CliError> {
+        debug_assert!(
+            matches!(self.effect, CommandEffect::Asks(_) | CommandEffect::AsksItself),
+            "effect.rs declares every command that asks"
+        );
         if !self.needs_approval() {
             return Ok(());
         }

@@ -1,41 +1,57 @@
-//! Warns about flags whose empty value selects everything.
+//! Rejects empty values that would select everything, or something other than the user meant.
 //!
-//! An empty value usually comes from an unset shell variable. It keeps its meaning, because scripts pass optional
-//! variables on purpose.
+//! An empty value usually comes from an unset shell variable.
 
-use clap::ArgMatches;
+use clap::{ArgMatches, Command};
 
-/// The command, the flag, and what an empty value means.
-const SELECTORS: [(&str, &str, &str); 14] = [
-    ("authenticator create", "username-prefix", "the authenticator checks all usernames"),
-    ("certificate list", "registry-id", "all registries are selected"),
-    ("device find", "registry-id", "all registries are selected"),
-    ("export", "only-folder", "all folders are selected"),
-    ("issuer create", "require", "all tokens with this issuer and audience are accepted"),
-    ("message delete", "topic", "all topics are selected"),
-    ("message list", "topic", "all topics are selected"),
-    ("output list", "broker-id", "all outputs are selected"),
-    ("output list", "registry-id", "all outputs are selected"),
-    ("registry authority add", "name-pattern", "all names are accepted"),
-    ("registry rule add", "devices", "the rule applies to all devices of the registry"),
-    ("registry yds-export add", "mqtt-topic-filter", "all topics are selected"),
-    ("session list", "client-id", "all client IDs are selected"),
-    ("session list", "node", "all nodes are selected"),
+/// Each command with the clap IDs of its selectors.
+const SELECTORS: [(&str, &[&str]); 27] = [
+    ("audit", &["subject", "resource", "request_id"]),
+    ("authenticator create", &["username_prefix"]),
+    ("certificate list", &["registry_id"]),
+    ("cluster transfer-leader", &["node"]),
+    ("device find", &["text", "registry_id"]),
+    ("export", &["only_folder"]),
+    ("group list", &["name"]),
+    ("issuer create", &["require"]),
+    ("message delete", &["topic"]),
+    ("message follow", &["topic", "client_id"]),
+    ("message list", &["topic"]),
+    ("node drain", &["node"]),
+    ("node evacuate", &["nodes"]),
+    ("node log-level", &["node"]),
+    ("node snapshot", &["node"]),
+    ("node status", &["node"]),
+    ("node undrain", &["node"]),
+    ("output dead delete", &["ids"]),
+    ("output dead retry", &["ids"]),
+    ("output list", &["registry_id", "broker_id"]),
+    ("output resume", &["registry_id", "broker_id"]),
+    ("registry authority add", &["name_pattern"]),
+    ("registry rule add", &["devices"]),
+    ("registry yds-export add", &["mqtt_topic_filter"]),
+    ("session list", &["client_id", "node"]),
+    ("twin set", &["part"]),
+    ("usage", &["folder"]),
 ];
 
-/// The warnings for a command, such as `message delete`, with these arguments.
-pub(crate) fn warnings(command: &str, arguments: &ArgMatches) -> Vec<String> {
-    let selectors = SELECTORS.iter().filter(|(name, ..)| *name == command);
-    let warnings = selectors.filter_map(|(_, flag, meaning)| {
-        let values = arguments.get_raw(&flag.replace('-', "_"))?;
-        let count = values.len();
-        match values.filter(|value| value.is_empty()).count() {
-            0 => None,
-            empty if empty == count => Some(format!("warning: --{flag} is empty, so {meaning}")),
-            _ => Some(format!("warning: a value of --{flag} is empty, so only the other values apply")),
-        }
-    });
-    warnings.collect()
+/// The usage error for the first empty selector of the command that `root` has parsed into `matches`.
+pub(crate) fn find(root: &Command, matches: &ArgMatches) -> Option<String> {
+    let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let (words, arguments): (Vec<_>, Vec<_>) = levels.unzip();
+    let (name, arguments) = (words.join(" "), arguments.last()?);
+    let (_, ids) = SELECTORS.iter().find(|(known, _)| *known == name)?;
+    let id = ids.iter().find(|id| {
+        arguments.get_raw(id).into_iter().flatten().any(|value| value.to_string_lossy().trim().is_empty())
+    })?;
+    let command = words.iter().try_fold(root, |parent, word| parent.find_subcommand(word))?;
+    let flag = command.get_arguments().find(|argument| argument.get_id() == *id)?.get_long();
+    Some(message(&flag.map_or_else(|| format!("the {id} argument"), |flag| format!("--{flag}"))))
+}
+
+/// The usage error for an empty value of `subject`.
+pub(crate) fn message(subject: &str) -> String {
+    format!("{subject} has an empty value: check for an unset variable, or omit it")
 }
 
 #[cfg(test)]
@@ -43,13 +59,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_selector_is_a_flag_of_its_command() {
+    fn every_selector_is_an_argument_of_its_command() {
         let root = crate::command();
-        for (name, flag, _) in SELECTORS {
+        for (name, ids) in SELECTORS {
             let command = name.split(' ').fold(&root, |parent, word| parent.find_subcommand(word).unwrap());
-            let argument = command.get_arguments().find(|argument| argument.get_long() == Some(flag));
-            let id = argument.map(|argument| argument.get_id().to_string());
-            assert_eq!(id, Some(flag.replace('-', "_")), "{name}");
+            for id in ids {
+                assert!(command.get_arguments().any(|argument| argument.get_id() == *id), "{name}: {id}");
+            }
         }
+    }
+
+    /// `--devices "$UNSET"` gave a rule to every device.
+    #[test]
+    fn any_empty_value_is_an_error() {
+        let error = |line: &str| {
+            let root = crate::command();
+            find(&root, &root.clone().get_matches_from(line.split(' ')))
+        };
+        for devices in ["--devices=", "--devices=id=a,", "--devices=id=a --devices=\r"] {
+            let line = format!("rookery registries rule add plant --subscribe a {devices}");
+            assert_eq!(error(&line), Some(message("--devices")), "{devices}");
+        }
+        assert_eq!(error("rookery node drain "), Some(message("the node argument")));
+        assert_eq!(error("rookery node drain"), None);
+        assert_eq!(error("rookery registry rule add plant --subscribe a --devices label.role="), None);
     }
 }

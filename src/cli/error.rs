@@ -85,9 +85,9 @@ pub enum CliError {
     /// A change would leave the selected folder.
     #[error("{subject} is in folder {folder:?}, outside the selected folder {selected:?}")]
     OutsideFolder { subject: String, folder: String, selected: String },
-    /// This flag names no folder.
-    #[error("{0} is empty, which --strict-folder does not allow")]
-    EmptyFolder(&'static str),
+    /// The server belongs to another cluster than the data directory.
+    #[error("the data directory {} does not belong to the {cluster}; nothing was changed", directory.display())]
+    OtherCluster { directory: PathBuf, cluster: String },
     /// Several resources of this name.
     #[error("{} {kind}s have the name {name:?}: {}", ids.len(), ids.join(", "))]
     Ambiguous {
@@ -171,8 +171,11 @@ impl CliError {
             ),
             Self::SeveralFolders { .. } => Some("select the folder with --folder-id or ROOKERY_FOLDER_ID"),
             Self::OutsideFolder { .. } => Some(
-                "--strict-folder or ROOKERY_STRICT_FOLDER prevented this change; if you intend the change, select \
-                 its folder with --folder-id",
+                "if you intend this change, select its folder with --folder-id, or pass --strict-folder=false",
+            ),
+            Self::OtherCluster { .. } => Some(
+                "to reach the directory's node, set --endpoint to its address, and unset ROOKERY_TOKEN_FILE and \
+                 ROOKERY_CA_FILE; to reach this cluster, omit --data-dir and unset ROOKERY_DATA_DIR",
             ),
             Self::Ambiguous { .. } => Some("use the ID"),
             Self::Password(_) => Some("use --generate-password to get a strong password"),

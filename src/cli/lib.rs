@@ -4,7 +4,7 @@
 //! Reading order: [`arguments`] defines the commands, and [`commands`] implements them using the API [`client`].
 //! [`resource`] resolves names by the rules in [`name_scope`], [`output`] prints results, [`error`] defines errors and
 //! hints, [`mqtt`] is the MQTT client, and [`help`] formats the top-level help. [`contexts`] supplies saved connection
-//! settings, and [`completion`] serves shells.
+//! settings, [`completion`] serves shells, and [`effect`] says which commands change a cluster or need approval.
 //!
 //! [`fleet`] and [`import`] handle fleet files, using the parsers in [`tree`]. [`source`] tracks the
 //! origin of imported resources. [`rollout_file`] reads rollouts. [`recover`] works directly on a data directory.
@@ -14,7 +14,7 @@
 //! [`confirm`] prompts for confirmation, [`next`] suggests follow-up commands, [`sealed`] encrypts backups,
 //! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
 //! authenticators. [`generated_certificate`] creates client certificates. [`registry_settings`] lists the settings
-//! that only registries have. [`new_file`] creates files atomically, and [`empty_selectors`] warns about empty flags.
+//! that only registries have. [`new_file`] creates files atomically, and [`empty_selectors`] rejects empty flags.
 //!
 //! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
 
@@ -26,6 +26,7 @@ mod completion;
 mod confirm;
 mod contexts;
 mod durable;
+mod effect;
 mod empty_selectors;
 mod entity;
 pub mod error;
@@ -55,10 +56,11 @@ mod session_settings;
 mod source;
 mod tree;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use rookery_engine::store::Formats;
@@ -91,6 +93,7 @@ use self::arguments::usage::{QuotaCommand, UsageArguments};
 use self::client::Client;
 use self::commands::{CommandContext, backup, login};
 use self::contexts::selection::{self, SettingSources};
+use self::effect::CommandEffect;
 use self::error::{CliError, Failure};
 
 /// A self-hosted, clustered MQTT broker with a device registry and the Yandex IoT Core API
@@ -103,57 +106,9 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: CliCommand,
-    /// Whether the command is one of [`READ_ONLY_COMMANDS`].
-    #[arg(skip)]
-    is_read_only: bool,
-    /// The warnings about empty selectors.
-    #[arg(skip)]
-    warnings: Vec<String>,
-    /// Whether the command is one of [`READ_ONLY_COMMANDS`] or [`OTHER_READING_COMMANDS`].
-    #[arg(skip)]
-    changes_nothing: bool,
     #[arg(skip)]
     sources: SettingSources,
 }
-
-/// The last words of the commands that accept names and change nothing. Only these find a name in another folder.
-/// For `registry get`, `device get` and `broker get`, `--all-folders` decides instead.
-const READ_ONLY_COMMANDS: [&str; 13] = [
-    "devices",
-    "find",
-    "follow",
-    "get",
-    "list",
-    "list-device-topic-aliases",
-    "logs",
-    "preview",
-    "rights",
-    "routes",
-    "show",
-    "trace",
-    "why",
-];
-
-/// The commands that change nothing in the cluster and are not in [`READ_ONLY_COMMANDS`].
-const OTHER_READING_COMMANDS: [&str; 17] = [
-    "audit",
-    "authenticator test",
-    "backup create",
-    "cluster events",
-    "cluster members",
-    "cluster status",
-    "cluster wait",
-    "export",
-    "issuer test",
-    "node rejoin",
-    "node status",
-    "output test",
-    "queue peek",
-    "refused",
-    "status",
-    "top",
-    "usage",
-];
 
 const FIRST_STEPS: &str = "\
 First steps (run serve and subscribe in separate terminals):
@@ -255,24 +210,41 @@ fish:                               rookery completion fish > ~/.config/fish/com
 impl Cli {
     /// Parses the command line. Prints and exits on a usage error, `--help` or `--version`.
     pub fn from_command_line() -> Self {
-        let matches = command().try_get_matches().unwrap_or_else(|error| help::with_hint(error).exit());
-        let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
-        let (words, arguments): (Vec<_>, Vec<_>) = levels.unzip();
-        let is_read_only = words.last().is_some_and(|word| READ_ONLY_COMMANDS.contains(word));
-        let warnings =
-            empty_selectors::warnings(&words.join(" "), arguments.last().copied().unwrap_or(&matches));
-        let mqtt = arguments.last().copied().filter(|_| words[0] == "mqtt");
+        let mut root = command();
+        let matches = root.try_get_matches_from_mut(std::env::args_os());
+        let matches = matches.unwrap_or_else(|error| help::with_hint(error).exit());
+        if let Some(message) = empty_selectors::find(&root, &matches) {
+            exit_with_usage_error(&message);
+        }
+        let mqtt =
+            matches.subcommand_matches("mqtt").and_then(ArgMatches::subcommand).map(|(_, inner)| inner);
         let mut cli = Self {
-            is_read_only,
-            warnings,
-            changes_nothing: is_read_only || OTHER_READING_COMMANDS.contains(&words.join(" ").as_str()),
             sources: SettingSources::of(&matches, mqtt),
             ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
         };
         if let Err(error) = cli.apply_context() {
-            clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")).exit();
+            exit_with_usage_error(&error.to_string());
+        }
+        if cli.uses_folder() && cli.client.folder_id.as_ref().is_some_and(|id| id.trim().is_empty()) {
+            exit_with_usage_error(&empty_selectors::message("--folder-id or ROOKERY_FOLDER_ID"));
         }
         cli
+    }
+
+    /// An empty folder must not stop a node, its shutdown hook or its backups.
+    fn uses_folder(&self) -> bool {
+        match &self.command {
+            CliCommand::Node(_) | CliCommand::Cluster(_) | CliCommand::Backup(_) => false,
+            command => command.effect() != CommandEffect::Local,
+        }
+    }
+
+    /// The data directory whose cluster the command must reach. A directory from a variable or a context binds only
+    /// changes, and yields to `--endpoint`.
+    fn binding_data_dir(&self, effect: &CommandEffect) -> Option<PathBuf> {
+        let is_binding =
+            self.sources.has_flag("data_dir") || (effect.is_change() && !self.sources.has_flag("endpoint"));
+        self.client.data_dir.clone().filter(|_| is_binding && *effect != CommandEffect::Local)
     }
 
     /// Commands that need no server ignore contexts, so that a damaged context cannot stop them.
@@ -303,6 +275,10 @@ impl Cli {
         }
         Ok(())
     }
+}
+
+fn exit_with_usage_error(message: &str) -> ! {
+    clap::Error::raw(ErrorKind::InvalidValue, format!("{message}\n")).exit()
 }
 
 /// Builds the clap command tree. The flags common to all client commands appear only in the top-level help.
@@ -365,6 +341,9 @@ pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, F
     Box::pin(async move {
         let context = cli.client.active_context.as_ref().map(|context| context.name.clone());
         let outcome = async {
+            if let CommandEffect::Asks(extent) = cli.command.effect() {
+                session(cli, formats)?.approve(&extent).await?;
+            }
             match &cli.command {
                 CliCommand::Apply(arguments) => session(cli, formats)?.apply(arguments).await,
                 _ => perform(cli, formats).await.map(|()| ExitCode::SUCCESS),
@@ -377,6 +356,9 @@ pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, F
 async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
     match &cli.command {
         CliCommand::Serve(_) | CliCommand::Demo(_) | CliCommand::Doctor(_) | CliCommand::Apply(_) => Ok(()),
+        CliCommand::Backup(BackupCommand::Create(arguments)) => {
+            session(cli, formats)?.create_backup(arguments).await
+        }
         CliCommand::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
         CliCommand::Ready(arguments) => ready::run(arguments).await,
         CliCommand::Import(command) => import::run(command, &cli.client),
@@ -412,9 +394,6 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Logout => login::log_out(&cli.client).await,
         CliCommand::Audit(arguments) => session(cli, formats)?.audit(arguments).await,
         CliCommand::Cluster(ClusterCommand::Recover(arguments)) => recover::run(arguments),
-        CliCommand::Backup(BackupCommand::Create(arguments)) => {
-            session(cli, formats)?.create_backup(arguments).await
-        }
         CliCommand::Backup(BackupCommand::Verify(arguments)) => {
             backup::verify(arguments, formats, cli.client.format)
         }
@@ -431,7 +410,8 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
             recover::rejoin(cli.client.data_dir.as_deref(), *confirmed)
         }
         CliCommand::Node(command) => {
-            session(cli, formats)?.node(command, cli.client.data_dir.as_deref()).await
+            let is_binding = cli.sources.has_flag("data_dir");
+            session(cli, formats)?.node(command, cli.client.data_dir.as_deref(), is_binding).await
         }
         CliCommand::Status(arguments) => session(cli, formats)?.status(arguments).await,
         CliCommand::Top(arguments) => session(cli, formats)?.top(arguments).await,
@@ -464,23 +444,19 @@ async fn with_id_flags(
 }
 
 fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
-    let (arguments, format) = (cli.client.clone(), cli.client.format);
+    let (arguments, format, effect) = (cli.client.clone(), cli.client.format, cli.command.effect());
     let mut client = Client::new(&arguments)?;
-    client.guard.is_change =
-        !cli.is_read_only && !matches!(cli.command, CliCommand::Output(OutputCommand::Test(_)));
-    client.guard.is_strict = arguments.strict_folder;
+    client.guard.is_change = effect.is_change();
+    client.guard.strictness = arguments.strict_folder.unwrap_or_default();
     client.guard.always_describes = arguments.is_protected() && !arguments.yes;
-    client.unchecked_data_dir = arguments.data_dir.clone().filter(|_| !cli.changes_nothing);
-    if !matches!(cli.command, CliCommand::Node(_) | CliCommand::Cluster(_) | CliCommand::Backup(_)) {
-        client.check_empty_folder()?;
-        // The exempt commands are those that an operator needs to upgrade an old cluster.
-        client.checks_format = !cli.changes_nothing;
-    }
-    cli.warnings.iter().for_each(|warning| output::note(warning));
-    if cli.is_read_only {
+    client.unchecked_data_dir = cli.binding_data_dir(&effect);
+    // The exempt commands are those that an operator needs to upgrade an old cluster.
+    client.checks_format =
+        effect.is_change() && !matches!(cli.command, CliCommand::Node(_) | CliCommand::Cluster(_));
+    if effect == CommandEffect::Reads {
         client.name_search = self::arguments::target::NameSearch::UnlessSelected;
     }
-    Ok(CommandContext { client, arguments, format, formats })
+    Ok(CommandContext { client, arguments, format, formats, effect })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use prost_reflect::DynamicMessage;
 use rookery_proto::rookery::admin::v1::ResourceMatch;
 use serde_json::{Value as Json, json};
 
+use super::arguments::FolderStrictness;
 use super::arguments::target::Reference;
 use super::client::Client;
 use super::client::affected::title;
@@ -119,7 +120,7 @@ impl Client {
     ) -> Result<(), CliError> {
         match self.resolve_id(kinds, id).await? {
             Some(found) => self.check_folder(&title(&found), &found.folder_id).await,
-            None if self.guard.is_strict => Err(CliError::NotFound {
+            None if self.guard.strictness == FolderStrictness::Always => Err(CliError::NotFound {
                 kind: noun_of(kinds),
                 name: id.to_owned(),
                 other_folders: Vec::new(),
@@ -150,7 +151,7 @@ impl Client {
             let stale = self.set_stale(false);
             let found = self.matching_resources(id).await;
             self.set_stale(stale);
-            let found = self.guard.best_effort(found)?.into_iter().find(|found| found.id == id);
+            let found = self.best_effort(found)?.into_iter().find(|found| found.id == id);
             self.guard.remember(found.as_slice());
         }
         Ok(self
@@ -174,7 +175,7 @@ pub async fn lookup(
     let scope = LookupScope {
         selected: client.folder_spellings().await?,
         is_explicit: client.has_explicit_folder(),
-        confines_names: client.guards_folder() && !client.has_empty_folder(),
+        confines_names: client.guards_folder() || (client.guard.is_change && client.has_explicit_folder()),
         search: client.name_search,
     };
     let mut matches = client.matching_resources(reference.text()).await?;
@@ -183,12 +184,8 @@ pub async fn lookup(
     client.guard.remember(&matches);
     let found = matches.iter().find(|found| found.id == reference.text()).or(matches.first());
     if let Some(found) = found.filter(|found| !scope.selected.contains(&found.folder_id)) {
-        // Even if the user selected no folder, an ID that is also a name may have been meant for the default folder.
-        if client.guards_folder() || (client.guard.is_change && found.name == reference.text()) {
-            client.check_folder(&title(found), &found.folder_id).await?;
-        } else {
-            remark(&format!("note: {} is in folder {:?}", reference.text(), found.folder_id));
-        }
+        client.check_folder(&title(found), &found.folder_id).await?;
+        remark(&format!("note: {} is in folder {:?}", reference.text(), found.folder_id));
     }
     Ok(matches)
 }

@@ -81,7 +81,7 @@ impl DemoSite {
             tls_name: None,
             data_dir: Some(self.data_dir.clone()),
             folder_id: Some(FOLDER.into()),
-            strict_folder: false,
+            strict_folder: None,
             format: Format::Text,
             retry: 1,
             stale: false,

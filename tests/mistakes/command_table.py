@@ -107,7 +107,7 @@ PROMPTING = {"queue remove", "queue purge", "output dead delete"} | {
 # The rows of RESOURCES that a protected context refuses without `--yes`. The other rows change only one thing.
 FAR_REACHING = (PROMPTING - {"queue remove", "device delete"}) | {
     *("rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
-    "registry authority clear-revocations",
+    *("registry authority clear-revocations", "registry authority remove", "registry yds-export delete", "quota set"),
     *(f"{kind} {verb}" for kind in ("registry", "broker") for verb in ("update", "certificate delete", "password delete")),
 }
 

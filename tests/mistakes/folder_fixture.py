@@ -43,7 +43,7 @@ class Folder:
         self.values["connection"] = self.run("session list --space bus --client-id online")[0]["id"]
 
     def run(self, line):
-        return self.node.json(*line.split(), "--folder-id", self.folder, "--strict-folder")
+        return self.node.json(*line.split(), "--folder-id", self.folder)
 
     def add_settings(self):
         stage, folder = self.node.stage, self.folder

@@ -79,10 +79,14 @@ def rejoin(members, other):
 def leave(members, other):
     """With n1's data directory exported, removing n3 made n1 erase itself at its next start."""
     n1, n2, n3 = members
-    assert "n2" in at_prompt(n2, "node", "leave", "--data-dir", n1.data)
-    n3.run("node", "leave", "--data-dir", n1.data)
-    for directory in n2.data, other.data:
-        assert "belongs to another node" in n3.run("node", "leave", "--data-dir", directory)
+    assert "n2" in at_prompt(n2, "node", "leave", "--data-dir", n2.data)
+    for directory, cause in (n1.data, "belongs to another node"), (other.data, "does not belong to the cluster"):
+        assert cause in n3.run("node", "leave", "--data-dir", directory, code=1)
+    same(member_names(n1), ["n1", "n2", "n3"])
+    n3.stage.environment["ROOKERY_DATA_DIR"] = str(n1.data)
+    for _ in range(2):
+        assert "belongs to another node" in n3.run("node", "leave")
+    del n3.stage.environment["ROOKERY_DATA_DIR"]
     other.run("node", "leave", "--data-dir", other.data, "--timeout", "2", "--retry", "1", code=1)
     n3.stop()
     same(member_names(n1), ["n1", "n2"])

@@ -195,20 +195,6 @@ pub enum NodeCommand {
     },
 }
 
-impl NodeCommand {
-    /// The node names or IDs that the user has given.
-    pub fn selectors(&self) -> &[String] {
-        match self {
-            Self::Status(node) | Self::Drain { node, .. } | Self::Undrain(node) | Self::Snapshot(node) => {
-                node.node.as_slice()
-            }
-            Self::LogLevel { node, .. } => node.as_slice(),
-            Self::Evacuate(arguments) => &arguments.nodes,
-            Self::Leave { .. } | Self::Rejoin(_) => &[],
-        }
-    }
-}
-
 /// List, inspect and disconnect MQTT clients
 #[derive(Subcommand, Clone, Debug)]
 pub enum SessionCommand {

@@ -41,7 +41,6 @@ pub mod usage;
 
 use std::path::PathBuf;
 
-use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use rookery_engine::input::host::hosts;
 
@@ -75,7 +74,7 @@ pub struct ClientArguments {
     #[arg(long, global = true, env = "ROOKERY_TLS_NAME", value_name = "NAME", hide_env_values = true)]
     pub tls_name: Option<String>,
 
-    /// Data directory of a local node, from which the token and CA are read
+    /// Data directory of a local node, from which the token and CA are read. The server must belong to its cluster
     #[arg(long, global = true, env = "ROOKERY_DATA_DIR", value_name = "DIR", hide_env_values = true)]
     pub data_dir: Option<PathBuf>,
 
@@ -84,10 +83,11 @@ pub struct ClientArguments {
     #[arg(long, global = true, env = "ROOKERY_FOLDER_ID", value_name = "ID", hide_env_values = true)]
     pub folder_id: Option<String>,
 
-    /// Fail instead of warning if a change would leave the selected folder, or if the folder ID is empty
-    #[arg(long, global = true, env = "ROOKERY_STRICT_FOLDER", hide_env_values = true,
-          value_parser = FalseyValueParser::new())]
-    pub strict_folder: bool,
+    /// Fail if a change would leave the selected folder. With `=false`, IDs work in every folder [default: true if you
+    /// select a folder]
+    #[arg(long, global = true, env = "ROOKERY_STRICT_FOLDER", hide_env_values = true, value_name = "BOOL",
+          num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub strict_folder: Option<FolderStrictness>,
 
     /// Output format
     #[arg(short = 'o', long, alias = "output", global = true, value_enum, default_value_t = Format::Text)]
@@ -121,6 +121,28 @@ impl ClientArguments {
     /// The host in `--tls-name`, which may have been copied with a port or a scheme.
     pub fn tls_name(&self) -> Option<&str> {
         self.tls_name.as_deref().and_then(|name| hosts(name).next())
+    }
+}
+
+/// When a change must stay in the selected folder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FolderStrictness {
+    /// If a flag, a variable or a context selects the folder.
+    #[default]
+    IfSelected,
+    /// Even if the folder is only the default, and even if the token cannot read the target's folder.
+    Always,
+    Never,
+}
+
+/// Never fails, because `serve` sees the variable too. Only a clear "no" turns the check off.
+impl From<&str> for FolderStrictness {
+    fn from(text: &str) -> Self {
+        match text.trim().to_lowercase().as_str() {
+            "" => Self::IfSelected,
+            "false" | "f" | "no" | "n" | "off" | "0" => Self::Never,
+            _ => Self::Always,
+        }
     }
 }
 

@@ -1,6 +1,5 @@
 //! Identifies the cluster at the endpoint: for prompts, and to detect a `--data-dir` of another cluster.
 
-use std::path::Path;
 use std::time::Duration;
 
 use rookery_engine::domain::plain_text::one_line;
@@ -9,9 +8,10 @@ use rookery_engine::store::{MemberIdentity, STORAGE_DIRECTORY};
 use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
-use super::Client;
 use super::folder::ACCESS;
-use crate::output::note;
+use super::{Client, is_retryable};
+use crate::error::CliError;
+use crate::resource::typed;
 
 /// How long a lookup may delay the command.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 impl Client {
     /// The cluster's display name if it has one, the endpoint, and the context.
     pub(crate) async fn cluster_title(&mut self) -> String {
-        let caller = self.look_up_caller().await;
+        let caller = self.call_once::<pb::CallerDetails>(ACCESS, "GetCaller").await;
         self.title_with(&caller.unwrap_or_default().cluster_name)
     }
 
@@ -32,28 +32,37 @@ impl Client {
         format!("cluster {name}at {}{}", self.address, context.unwrap_or_default())
     }
 
-    /// Warns if the directory holds a node of another cluster than the server's. Says nothing if either is unknown.
-    pub(super) async fn check_data_dir(&mut self, directory: &Path) {
-        let Ok(Some(own)) = MemberIdentity::of(&file::expand(directory).join(STORAGE_DIRECTORY)) else {
-            return;
+    /// Fails if the data directory holds a node of another cluster than the server's. The directory stays unchecked
+    /// after a mismatch, because callers may ignore one failed call, and while the server is unavailable.
+    pub(super) async fn check_data_dir(&mut self) -> Result<(), CliError> {
+        let Some(directory) = self.unchecked_data_dir.take() else { return Ok(()) };
+        let Ok(Some(own)) = MemberIdentity::of(&file::expand(&directory).join(STORAGE_DIRECTORY)) else {
+            return Ok(());
         };
-        let Some(caller) = self.look_up_caller().await else { return };
-        if !caller.cluster_id.is_empty() && caller.cluster_id != own.cluster_id {
-            note(&one_line(&format!(
-                "warning: the data directory {} belongs to another cluster; this command goes to the {}",
-                directory.display(),
-                self.title_with(&caller.cluster_name)
-            )));
+        match self.call_once::<pb::CallerDetails>(ACCESS, "GetCaller").await {
+            Ok(caller) if !caller.cluster_id.is_empty() && caller.cluster_id != own.cluster_id => {
+                self.unchecked_data_dir = Some(directory.clone());
+                let cluster = one_line(&self.title_with(&caller.cluster_name)).into_owned();
+                return Err(CliError::OtherCluster { directory, cluster });
+            }
+            Err(error) if is_retryable(&error) => self.unchecked_data_dir = Some(directory),
+            // Any other failure is left to the command's own calls.
+            _ => {}
         }
+        Ok(())
     }
 
-    /// Makes one attempt that also works on a node without a quorum. A failure is left to the command's own calls.
-    async fn look_up_caller(&mut self) -> Option<pb::CallerDetails> {
+    /// Makes one attempt that also works on a node without a quorum.
+    pub(crate) async fn call_once<M: prost::Message + Default>(
+        &mut self,
+        service: &str,
+        method: &str,
+    ) -> Result<M, CliError> {
         let settings = (self.attempts, self.stale, self.warns_if_stale);
         (self.attempts, self.stale, self.warns_if_stale) = (1, true, false);
         let answer =
-            tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(self.call(ACCESS, "GetCaller", json!({})))).await;
+            tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(self.call(service, method, json!({})))).await;
         (self.attempts, self.stale, self.warns_if_stale) = settings;
-        answer.ok()?.ok()?.transcode_to().ok()
+        typed(&answer.map_err(|_| CliError::NotDone(format!("{method} timed out")))??)
     }
 }

@@ -44,11 +44,7 @@ impl Client {
         let mut backoff = RETRY;
         let mut attempt = 1;
         let channel = loop {
-            let connected = match &self.channel {
-                Some(channel) => Ok(channel.clone()),
-                None => self.connect().await,
-            };
-            match connected {
+            match self.checked_channel().await {
                 Err(error) if is_retryable(&error) && attempt < self.attempts => {
                     if attempt == 1 {
                         remark(&format!("{error}; trying again"));

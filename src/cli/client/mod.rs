@@ -83,7 +83,7 @@ pub struct Client {
     tls: Option<TlsConnection>,
     address: String,
     context: Option<ActiveContext>,
-    /// A data directory to compare with the server's cluster, once the first connection is open.
+    /// A data directory to compare with the server's cluster before the next call.
     pub(crate) unchecked_data_dir: Option<PathBuf>,
     /// Whether a CA file for the server's certificate was given or found.
     has_authority: bool,
@@ -241,10 +241,7 @@ impl Client {
         let (method, message) = self.request(service, method, request)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
-        let channel = match &self.channel {
-            Some(channel) => channel.clone(),
-            None => self.connect().await?,
-        };
+        let channel = self.checked_channel().await?;
         let mut grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         grpc.ready().await.map_err(|error| self.unreachable(&error))?;
         let mut request = Request::new(message);
@@ -290,10 +287,7 @@ impl Client {
         message: DynamicMessage,
         key: &MetadataValue<Ascii>,
     ) -> Result<DynamicMessage, CliError> {
-        let channel = match &self.channel {
-            Some(channel) => channel.clone(),
-            None => self.connect().await?,
-        };
+        let channel = self.checked_channel().await?;
         let mut grpc = Grpc::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         grpc.ready().await.map_err(|error| self.unreachable(&error))?;
         let mut request = Request::new(message);
@@ -337,6 +331,18 @@ impl Client {
         }
     }
 
+    /// The connection, once it is known not to reach another cluster than the data directory's.
+    async fn checked_channel(&mut self) -> Result<Channel, CliError> {
+        let channel = match &self.channel {
+            Some(channel) => channel.clone(),
+            None => self.connect().await?,
+        };
+        if self.unchecked_data_dir.is_some() {
+            Box::pin(self.check_data_dir()).await?;
+        }
+        Ok(channel)
+    }
+
     async fn connect(&mut self) -> Result<Channel, CliError> {
         let mut backoff = RETRY;
         let channel = loop {
@@ -350,9 +356,6 @@ impl Client {
         };
         let channel = channel.map_err(|error| self.unreachable(&error))?;
         self.channel = Some(channel.clone());
-        if let Some(directory) = self.unchecked_data_dir.take() {
-            Box::pin(self.check_data_dir(&directory)).await;
-        }
         Ok(channel)
     }
 

@@ -52,7 +52,14 @@ impl CommandContext {
                 }
                 self.change_by_name("ClearRevocations", owner, name).await
             }
-            AuthorityCommand::Remove { name, owner } => self.change_by_name("Remove", owner, name).await,
+            AuthorityCommand::Remove { name, owner } => {
+                if self.needs_approval() {
+                    let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
+                    let action = format!("remove CA {name:?}, and so stop its provisioning and renewals in");
+                    self.approve_for_space(&action, &id).await?;
+                }
+                self.change_by_name("Remove", owner, name).await
+            }
         }
     }
 

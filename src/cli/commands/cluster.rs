@@ -71,13 +71,6 @@ impl CommandContext {
             ClusterCommand::TransferLeader { node } => {
                 let request = json!({ "node": node.as_deref().unwrap_or_default() });
                 let answer = self.client.call(CLUSTER, "TransferLeadership", request).await?;
-                if node.as_deref() == Some("") {
-                    let facts = Value::facts(&answer, self.format.spelling())?;
-                    note(&format!(
-                        "warning: the node argument is empty, so the cluster chose {}",
-                        facts.text("leader")
-                    ));
-                }
                 print_facts(self.format, &answer)
             }
             ClusterCommand::SetLease { lease_ms } => {
@@ -129,10 +122,13 @@ impl CommandContext {
         Ok(())
     }
 
-    pub async fn node(&mut self, command: &NodeCommand, data_dir: Option<&Path>) -> Result<(), CliError> {
-        if command.selectors().iter().any(String::is_empty) {
-            self.warn_of_empty_node().await;
-        }
+    /// `is_binding` says whether `data_dir` comes from the flag, and so names the node that the user means.
+    pub async fn node(
+        &mut self,
+        command: &NodeCommand,
+        data_dir: Option<&Path>,
+        is_binding: bool,
+    ) -> Result<(), CliError> {
         match command {
             NodeCommand::Status(node) => self.node_call("GetStatus", node).await,
             NodeCommand::Drain { node, rate, no_wait, timeout } => {
@@ -152,7 +148,8 @@ impl CommandContext {
             }
             NodeCommand::Leave { rate, timeout, if_scaled_down, confirmed } => {
                 let (rate, limit, confirmed) = (*rate, Duration::from_secs(*timeout), *confirmed);
-                let leave = Leave { rate, limit, data_dir, confirmed, if_scaled_down: *if_scaled_down };
+                let leave =
+                    Leave { rate, limit, data_dir, is_binding, confirmed, if_scaled_down: *if_scaled_down };
                 self.leave(&leave).await
             }
             NodeCommand::Evacuate(arguments) => self.evacuate(arguments).await,

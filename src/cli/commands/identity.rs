@@ -183,7 +183,7 @@ impl CommandContext {
             true => self.client.call(service, "Get", json!({ "name": name })).await.map(Some),
             false => Ok(None),
         };
-        let spaces: BTreeSet<String> = match self.client.guard.best_effort(found)? {
+        let spaces: BTreeSet<String> = match self.client.best_effort(found)? {
             Some(found) if service == ISSUERS => typed::<pb::Issuer>(&found)?
                 .mqtt
                 .into_iter()

@@ -45,6 +45,8 @@ pub(super) struct Leave<'a> {
     /// Whether to ask for confirmation.
     pub(super) confirmed: Confirmed,
     /// Whether the command runs as a Kubernetes preStop hook.
+    /// Whether the user means the node of `data_dir`, so that the endpoint must not reach another one.
+    pub(super) is_binding: bool,
     pub(super) if_scaled_down: bool,
 }
 
@@ -59,7 +61,8 @@ impl CommandContext {
         }
         // Only the hook retries this call. An interactive user should see a wrong endpoint immediately.
         let node = &self.endpoint_node().await?;
-        let owner = self.check_directory(leave, node).await.ok();
+        let owner = self.check_directory(leave, node).await;
+        let owner = if leave.is_binding { Some(owner?) } else { owner.ok() };
         self.approve_for_nodes("drain and permanently remove", std::slice::from_ref(&node.name)).await?;
         let question = format!(
             "{node} will leave its cluster permanently, and its clients will have to reconnect to other nodes. \
@@ -153,7 +156,7 @@ impl CommandContext {
         }
     }
 
-    /// Finds out whose data the directory holds, and warns if that is not the leaving node.
+    /// Finds out whose data the directory holds, and fails or warns if that is not the leaving node.
     async fn check_directory(
         &mut self,
         leave: &Leave<'_>,
@@ -162,6 +165,13 @@ impl CommandContext {
         let Some(data_dir) = leave.data_dir else { return Ok(DirectoryOwner::Nobody) };
         let owner = self.owner_of(data_dir, target).await?;
         if let DirectoryOwner::OtherNode(other) = &owner {
+            if leave.is_binding && !leave.if_scaled_down {
+                return Err(CliError::NotDone(format!(
+                    "--endpoint reaches {target}, but {} belongs to another node ({other}): set --endpoint to the \
+                     address of the node that should leave, and --data-dir to its directory",
+                    data_dir.display()
+                )));
+            }
             note(&format!(
                 "warning: this command acts on {}, which --endpoint reaches; {} belongs to another node ({other}) \
                  and stays unchanged",

@@ -74,7 +74,7 @@ impl CommandContext {
                 let owner = ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default();
                 let owner = self.client.describe(ENTITIES, owner).await?;
                 let topics = match stored.topic.as_deref() {
-                    None | Some("") => "all topics".to_owned(),
+                    None => "all topics".to_owned(),
                     Some(filter) => format!("{filter:?}"),
                 };
                 if self.needs_approval() {

@@ -65,6 +65,7 @@ use rookery_engine::store::Formats;
 
 use super::arguments::{ClientArguments, Format};
 use super::client::Client;
+use super::effect::CommandEffect;
 
 const NODE: &str = "rookery.admin.v1.NodeService";
 const CLUSTER: &str = "rookery.admin.v1.ClusterService";
@@ -78,4 +79,5 @@ pub struct CommandContext {
     pub format: Format,
     /// The data formats that this release supports, against which backups are checked.
     pub formats: Formats,
+    pub(crate) effect: CommandEffect,
 }

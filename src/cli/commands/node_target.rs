@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{CLUSTER, CommandContext, NODE};
 use crate::error::CliError;
-use crate::output::{note, remark, terminal};
+use crate::output::{remark, terminal};
 use crate::resource::typed;
 
 /// The node that the endpoint reaches.
@@ -123,12 +123,6 @@ impl CommandContext {
         let named = members.iter().find(|member| member.name == selector);
         let found = named.or_else(|| members.iter().find(|member| member.id == id));
         found.map_or(selector, |member| &member.name).to_owned()
-    }
-
-    /// Warns that an empty argument, which usually comes from an unset variable, selects the endpoint's node.
-    pub(super) async fn warn_of_empty_node(&mut self) {
-        let name = self.resolved_name("").await;
-        note(&format!("warning: the node argument is empty, so it selects {name}, which --endpoint reaches"));
     }
 
     /// Tells a user at a terminal what has happened to which node.

@@ -191,7 +191,7 @@ impl CommandContext {
         match &outputs[..] {
             [] => Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`"))),
             [only] => {
-                if self.client.guard.is_change {
+                if self.client.guards_folder() {
                     self.client.check_folder_of(SPACES, &only.space_id).await?;
                 }
                 Ok(json!({ "space_id": only.space_id, "name": name }))

@@ -70,7 +70,7 @@ impl CommandContext {
         } else {
             Ok(None)
         };
-        let Some((title, owner)) = self.client.guard.best_effort(found)? else {
+        let Some((title, owner)) = self.client.best_effort(found)? else {
             return Ok(format!("session {id:?}"));
         };
         if is_guarded {

@@ -33,9 +33,6 @@ impl CommandContext {
     /// # Errors
     /// [`CliError`]; no file is created.
     pub async fn export_fleet(&mut self, arguments: &ExportArguments) -> Result<(), CliError> {
-        if self.client.guard.is_strict && arguments.only_folder.as_deref() == Some("") {
-            return Err(CliError::EmptyFolder("--only-folder"));
-        }
         let output = ExportTarget::open(arguments.out.as_deref().map(file::expand))?;
         let folder_id = match &arguments.only_folder {
             Some(folder) => folder.clone(),

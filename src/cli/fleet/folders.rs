@@ -83,7 +83,7 @@ async fn check_reference(client: &mut Client, kind: &str, text: &str) -> Result<
         return client.check_folder(&format!("{kind} {name:?}"), folder).await;
     }
     let matches = client.matching_resources(text).await;
-    let mut matches = client.guard.best_effort(matches)?;
+    let mut matches = client.best_effort(matches)?;
     matches.retain(|found| found.kind == kind);
     match matches.first() {
         Some(first) if matches.iter().all(|found| found.folder_id == first.folder_id) => {

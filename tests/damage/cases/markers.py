@@ -38,11 +38,13 @@ def check_joins_anew(node):
 
 def check_leave(stage, nodes):
     n1, _, n3 = nodes
-    assert "belongs to another node" in n3.run("node", "leave", "--data-dir", n1.data)
+    assert "belongs to another node" in n3.run("node", "leave", "--data-dir", n1.data, code=1)
+    # With n1's directory in a variable, the endpoint decides.
+    assert "belongs to another node" in n3.run("node", "leave")
     # The same node ID in another cluster.
     stored = {"format": 1, "cluster_id": "other", "node_id": identity(n3)[1], "incarnation": 1, "initialized": True}
     foreign = stage.file("foreign/raft/identity.json", json.dumps(stored)).parents[1]
-    assert "belongs to another node" in n3.run("node", "leave", "--data-dir", foreign)
+    assert "nothing was changed" in n3.run("node", "leave", "--data-dir", foreign, "--yes", code=1)
     same(list(stage.folder.glob("*/departed")), [])
     n3.run("node", "leave", "--data-dir", n3.data)
     marker = (n3.data / "departed").read_text()
@@ -57,7 +59,8 @@ def only_the_named_node_is_marked(stage):
     assert "nothing was changed" in n3.run("node", "rejoin", "--endpoint", f"{HOST}:{n3.ports['api']}", code=1)
     assert not (n1.data / "rejoin").exists()
     same(n3.json("node", "drain")["node"], "n3")
-    assert "empty, so it selects n3" in n3.run("node", "undrain", "")
+    assert "has an empty value" in n3.run("node", "undrain", "", code=2)
+    n3.run("node", "undrain")
     marker = check_leave(stage, nodes)
     until_whole(nodes)
     check_ignored(n3, marker)

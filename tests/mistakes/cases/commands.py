@@ -45,16 +45,16 @@ def resources(stage):
         return [*f"{command} {RESOURCES[command]}".format(**folder.values).split(), "--folder-id", "staging"]
 
     for command in RESOURCES:
-        assert "selected folder" not in node.run(*arguments(command, staging), "--strict-folder")
-        assert node.attempt(*arguments(command, staging), "--strict-folder").returncode in (0, 1)
+        assert "selected folder" not in node.run(*arguments(command, staging))
+        assert node.attempt(*arguments(command, staging)).returncode in (0, 1)
     same(staging.run("registry list") + staging.run("broker list"), [])
 
     # Staging is empty now, so every name resolves to production's resource.
     both_folders = 'in folder "production", outside the selected folder "staging"'
     for command in RESOURCES:
-        assert both_folders in node.run(*arguments(command, production), "--strict-folder", code=1), command
+        assert both_folders in node.run(*arguments(command, production), code=1), command
     for command in PROMPTING:
-        prompt = at_prompt(node, *arguments(command, production))
+        prompt = at_prompt(node, *arguments(command, production), "--strict-folder=false")
         assert re.search(rf'"(\w+)" \(ID \1\) {both_folders}', prompt), prompt
 
     production.client.send(raw_mqtt.packet(raw_mqtt.PINGREQ))

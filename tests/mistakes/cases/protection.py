@@ -33,6 +33,7 @@ def far_reaching_changes(stage):
         line("registry disable"): "2 devices, 0 connected clients",
         line("broker update"): 'from 1d to 0 in broker "bus" (ID bus) in folder "north", which has 1 connected client '
         "and 1 offline session with 1 queued message",
+        line("registry authority remove"): 'remove CA "factory", and so stop its provisioning and renewals in registry',
         line("queue purge"): "with 1 queued message",
         line("message delete"): "1 stored message",
         "broker update bus --retained false": "all retained messages",
@@ -95,14 +96,16 @@ def foreign_data_directory(stage):
     production, local = Node(stage, "production", settings=NAMED).up(), Node(stage, "local").up()
     for name in "bus", "lab", "shop":
         production.run("broker", "create", name)
-    warned = production.run("--data-dir", local.data, "broker", "delete", "bus")
-    assert f'{local.data} belongs to another cluster; this command goes to the cluster "Production"' in warned, warned
+    refusal = f'{local.data} does not belong to the cluster "Production"'
+    for command in "broker delete bus --yes", "node drain", "broker list", "export", "backup create local.backup":
+        assert refusal in production.run("--data-dir", local.data, *command.split(), code=1), command
     same(production.run("--data-dir", production.data, "broker", "delete", "lab"), "")
-    for command in "status", "broker list", "export":
-        assert "another cluster" not in production.run("--data-dir", local.data, *command.split())
-    arguments = "--data-dir", local.data, "broker", "delete", "shop"
-    screen = Shell(stage).at_terminal(*arguments, variables=production.variables())[1]
-    assert screen.index("another cluster") < screen.index("[y/N]"), screen
+
+    # A directory from a variable stops only changes, and yields to the flag --endpoint.
+    stage.environment["ROOKERY_DATA_DIR"] = str(local.data)
+    assert refusal in production.run("broker", "delete", "bus", code=1)
+    production.run("broker", "delete", "shop", "--endpoint", production.variables()["ROOKERY_ENDPOINT"])
+    same([it["name"] for it in production.json("broker", "list")], ["bus"])
 
 
 def folders_in_tables(stage):

@@ -37,20 +37,21 @@ def other_folder(stage):
     changes = ["device disable pump", "device enable --id pump", "output pause archive"]
     changes += ["registry rule add plant --subscribe news", f"queue purge {group['id']}"]
     for line in changes:
-        same(stderr_of(node, *line.split(), *STAGING).count('"production", outside the selected folder "staging"'), 1)
+        error = node.run(*line.split(), *STAGING, code=1)
+        assert '"production", outside the selected folder "staging"' in error, error
+        assert "--strict-folder=false" in error, error
+    same(stderr_of(node, "device", "get", "pump", *STAGING), "")
+    for line in changes:
+        same(stderr_of(node, *line.split(), *STAGING, "--strict-folder=false"), "")
     same(stderr_of(node, "device", "enable", "--id", "pump"), "")
-    assert 'selected folder "default"' in stderr_of(node, "device", "enable", "--name", "pump")
 
     stage.environment["ROOKERY_STRICT_FOLDER"] = "1"
     Node(stage, "ignores-the-variable").up()
-    for line in changes:
-        assert "--strict-folder" in node.run(*line.split(), *STAGING, code=1)
     node.run("device", "delete", "--id", "pump", code=1)
-    same(stderr_of(node, "device", "get", "pump", *STAGING), "")
     node.run("device", "enable", "--id", "pump", token=node.token("--grant", "production=editor"))
-    for disabled in "", "0":
-        stage.environment["ROOKERY_STRICT_FOLDER"] = disabled
-        node.run("device", "enable", "pump", *STAGING)
+    for value, code in ("", 1), ("0", 0):
+        stage.environment["ROOKERY_STRICT_FOLDER"] = value
+        node.run("device", "enable", "pump", *STAGING, code=code)
 
 
 def identities_in_a_fleet_file(stage):
@@ -68,45 +69,45 @@ def identities_in_a_fleet_file(stage):
 
     def check_refused(fleet):
         before = node.json("export")
-        assert "outside the selected folder" in apply(fleet, "--strict-folder", "--prune", code=1)
+        assert "outside the selected folder" in apply(fleet, "--prune", code=1)
         same(node.json("export"), before)
 
     check_refused(issuer(registry="plant"))
     check_refused(issuer(registry="production/plant"))
     check_refused({"authenticators": [{"name": "a", "url": f"http://{HOST}:{stage.port()}/", "registry": "plant"}]})
     own = issuer(registry="plant") | {"registries": [{"name": "plant"}]}
-    apply(own, "--strict-folder")
-    assert "outside the selected folder" in apply(issuer(broker="bus"))
-    apply(issuer(broker="bus"), "--strict-folder")
+    apply(own)
+    assert "outside the selected folder" in apply(issuer(broker="bus"), code=1)
+    apply(issuer(broker="bus"), "--strict-folder=false")
+    apply(issuer(broker="bus"))
     check_refused(own)
     check_refused({"issuers": []})
-    assert "outside the selected folder" in node.run("issuer", "delete", "login", *STAGING, "--strict-folder", code=1)
+    assert "outside the selected folder" in node.run("issuer", "delete", "login", *STAGING, code=1)
 
 
 def empty_values(stage):
     """An unset shell variable silently selected all devices, topics or folders."""
     node = production(stage)
-    for line, meaning in {
-        "registry rule add --registry-id plant --subscribe keys --devices": "all devices",
-        "registry rule add --registry-id plant --subscribe news --devices name=pump --devices": "the other values",
-        "message delete pump --topic": "all topics",
-        "message list plant --topic": "all topics",
-        "device find pump --registry-id": "all registries",
-        "certificate list --registry-id": "all registries",
-        "output list --registry-id": "all outputs",
-        "export --only-folder": "all folders",
-        "device enable pump --folder-id": "all folders",
-    }.items():
-        warning = stderr_of(node, *line.split(), "").splitlines()[0]
-        assert all(it in warning for it in (line.split()[-1], "is empty", meaning)), warning
-    same(node.json("export", "--only-folder", ""), node.json("export"))
+    before = node.json("export")
+    for line in (
+        "registry rule add --registry-id plant --subscribe keys --devices",
+        "registry rule add --registry-id plant --subscribe news --devices name=pump --devices",
+        "message delete pump --topic",
+        "message list plant --topic",
+        "twin set pump {} --part",
+        "device find pump --registry-id",
+        "certificate list --registry-id",
+        "output list --registry-id",
+        "export --only-folder",
+        "device disable pump --folder-id",
+    ):
+        error = node.run(*line.split(), "", code=2)
+        assert line.split()[-1] in error and "has an empty value" in error, error
+    same(node.json("export"), before)
     same(stderr_of(node, "device", "update", "--id", "pump", "--labels", ""), "")
-    assert "is empty" in node.run("export", "--strict-folder", "--only-folder", "", code=1)
     stage.environment["ROOKERY_FOLDER_ID"] = ""
-    # An empty folder hid the IDs that flags for names also accept.
-    node.run("device", "create", "valve", "--registry", "plant")
-    assert "is empty" in node.run("--strict-folder", "device", "delete", "pump", code=1)
-    same(stderr_of(node, "--strict-folder", "node", "status"), "")
+    assert "ROOKERY_FOLDER_ID has an empty value" in node.run("device", "delete", "pump", code=2)
+    same(stderr_of(node, "node", "status"), "")
 
 
 def wildcards_in_rules(stage):
