@@ -49,6 +49,44 @@ fn read(folder: &Path) -> Vec<(String, Vec<u8>)> {
     files
 }
 
+/// These imports warned, and wrote a fleet that admitted clients which the source had rejected.
+#[test]
+fn an_import_that_admits_more_writes_only_its_report() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, content: &str| fs::write(folder.path().join(name), content).unwrap();
+    write("users.csv", "id,banned\nmeter,no\nstolen,yes\n");
+    write("passwd", "meter:unusable\n");
+    let strict =
+        "password_file passwd\nlistener 8883\ncertfile a\nkeyfile b\ncafile c\nrequire_certificate true\n";
+    write("strict.conf", strict);
+    write("local.conf", &format!("{strict}listener 1883 127.0.0.1\n"));
+    for (number, (source, kind)) in [
+        ("csv users.csv", "unused-columns"),
+        ("mosquitto --conf strict.conf", "password-without-certificate"),
+        ("mosquitto --conf local.conf", "password-without-certificate"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let line = format!("{source} --out {number} --accept lost-denials");
+        let refused = import(folder.path(), &Vec::from_iter(line.split(' ')));
+        let error = text(&refused.stderr);
+        assert!(refused.status.code() == Some(1) && error.contains(&format!("--accept {kind}")), "{error}");
+        let files = read(&folder.path().join(number.to_string()));
+        assert!(files.len() == 1 && files[0].0.ends_with("report.md"), "{source}");
+        imported(folder.path(), &Vec::from_iter(format!("{line},{kind}").split(' ')));
+    }
+    // The password alone already worked from the network.
+    write("open.conf", &format!("{strict}listener 1883\n"));
+    imported(folder.path(), &["mosquitto", "--conf", "open.conf", "--out", "open"]);
+
+    // The report of a refused import does not stop the corrected one.
+    assert!(!import(folder.path(), &["csv", "users.csv"]).status.success());
+    imported(folder.path(), &["csv", "users.csv", "--map", "disabled=banned"]);
+    let devices = fs::read_to_string(folder.path().join("fleet/devices.jsonl")).unwrap();
+    assert_eq!(devices, "{\"id\":\"meter\"}\n{\"id\":\"stolen\",\"disabled\":true}\n");
+}
+
 #[test]
 fn the_same_export_gives_the_same_files_however_often() {
     let folder = tempfile::tempdir().unwrap();

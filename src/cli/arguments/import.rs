@@ -20,8 +20,9 @@ Example:
     Yandex(YandexArguments),
     /// Import a table of devices from a spreadsheet or script
     #[command(after_help = "\
-These columns are recognized (use --map for other names): id, name, description, created_at, label.KEY, alias.ALIAS,
-certificate_file, certificate_pem, certificate_sha256, password, password_file, password_hash. Passwords are hashed.
+These columns are recognized (use --map for other names): id, name, description, created_at, enabled, disabled,
+label.KEY, alias.ALIAS, certificate_file, certificate_pem, certificate_sha256, password, password_file,
+password_hash. Passwords are hashed.
 
 Examples:
   rookery import csv devices.csv --map name=Serial --map label.site=Plant --registry-name plant-7
@@ -60,6 +61,20 @@ pub struct Destination {
     /// Have `rookery apply` generate a password for each identity that has no credentials
     #[arg(long)]
     pub generate_passwords: bool,
+    /// Import even though this allows more than the source did; the error names the kind. Can be repeated
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    pub accept: Vec<WiderAccess>,
+}
+
+/// A way in which an import allows what its source rejected.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WiderAccess {
+    PasswordWithoutCertificate,
+    AnyClientId,
+    LostDenials,
+    UnusedColumns,
+    UnknownCertificates,
+    DeletedResources,
 }
 
 /// The registry that devices are imported into.

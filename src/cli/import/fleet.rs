@@ -80,6 +80,8 @@ pub struct ImportedDevice {
     pub passwords: Vec<ImportedPassword>,
     /// Whether the device could not connect in the source. Such a device gets no generated password.
     pub is_locked_out: bool,
+    /// Whether the source has disabled the device, which keeps its credentials.
+    pub is_disabled: bool,
 }
 
 /// A certificate's PEM text, or only its digest if the export lacks the text.
@@ -141,7 +143,8 @@ impl ImportedDevice {
         let mut fields = WrittenFields::default();
         fields.text("id", &self.id).text("name", &self.name).text("description", &self.description);
         fields.map("labels", &self.labels).map("topic_aliases", &self.topic_aliases);
-        fields.text("created_at", &self.created_at).credentials(&self.certificates, &self.passwords, source);
+        fields.text("created_at", &self.created_at).flag("disabled", self.is_disabled);
+        fields.credentials(&self.certificates, &self.passwords, source);
         fields.finish()
     }
 }

@@ -10,7 +10,7 @@ use rookery_engine::input::file::expand;
 use tempfile::NamedTempFile;
 
 use super::fleet::{ImportedFleet, ImportedRegistry};
-use super::report::ImportReport;
+use super::report::{ImportReport, TITLE};
 use crate::arguments::import::Destination;
 use crate::durable::sync_parent;
 use crate::error::CliError;
@@ -80,6 +80,7 @@ pub fn write(
         let path = folder.join(&name);
         match content.is_in(&path) {
             Ok(true) => continue,
+            Ok(false) if name == REPORT && has_only_report(&folder) => {}
             Ok(false) => differing.push(name),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(CliError::reading(&path)(error)),
@@ -99,6 +100,26 @@ pub fn write(
     Ok(folder.join(REPORT).display().to_string())
 }
 
+/// Writes only the report, unless that would replace a file of the user or of a completed import.
+///
+/// # Errors
+/// [`CliError`] if the file cannot be written.
+pub fn write_report(report: &ImportReport, destination: &Destination) -> Result<(), CliError> {
+    let folder = expand(&destination.out);
+    let path = folder.join(REPORT);
+    if path.exists() && !has_only_report(&folder) {
+        return Ok(());
+    }
+    fs::create_dir_all(&folder).map_err(writing(&folder))?;
+    write_file(&folder, &path, &FileContent::Text(report.to_markdown())).map_err(writing(&path))
+}
+
+/// Whether the directory has the report of a refused import, which the next import replaces.
+fn has_only_report(folder: &Path) -> bool {
+    !folder.join(FLEET).exists()
+        && fs::read_to_string(folder.join(REPORT)).is_ok_and(|it| it.starts_with(TITLE))
+}
+
 /// The password hashes from an earlier single-registry import, by device ID or name. Empty if unreadable.
 pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>> {
     let Ok(file) = File::open(expand(&destination.out).join(DEVICES)) else { return HashMap::new() };
@@ -114,7 +135,7 @@ pub fn earlier_hashes(destination: &Destination) -> HashMap<String, Vec<String>>
 
 /// Whether this directory is the output of an earlier import, which must be skipped if it is inside the export.
 pub fn is_written(folder: &Path) -> bool {
-    folder.join(FLEET).is_file() && folder.join(REPORT).is_file()
+    (folder.join(FLEET).is_file() && folder.join(REPORT).is_file()) || has_only_report(folder)
 }
 
 /// The name of a registry's device file. IDs and names are safe to use in paths.

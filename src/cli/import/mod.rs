@@ -57,7 +57,7 @@ const SHARED_USERNAMES: &str = "Look for usernames or certificates that many cli
 /// Runs an import and prints a summary.
 ///
 /// # Errors
-/// [`CliError`]; then nothing was written.
+/// [`CliError`]; then at most the report was written.
 pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliError> {
     let ((mut fleet, mut report), destination) = match command {
         ImportCommand::Yandex(arguments) => (yandex::import(arguments)?, &arguments.destination),
@@ -73,6 +73,10 @@ pub fn run(command: &ImportCommand, client: &ClientArguments) -> Result<(), CliE
     name_sources(&mut fleet, command);
     report_credentials(&fleet, destination, &mut report);
     report_steps(&fleet, destination, &mut report);
+    if let Some(refusal) = report.refusal(&destination.accept) {
+        folder::write_report(&report, destination)?;
+        return Err(CliError::NotDone(refusal));
+    }
     if destination.generate_passwords {
         fleet.generate_passwords();
     }

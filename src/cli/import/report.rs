@@ -3,7 +3,13 @@
 
 use std::fmt::Write as _;
 
+use clap::ValueEnum as _;
 use rookery_engine::domain::plain_text::{abridged, one_line};
+
+use crate::arguments::import::WiderAccess;
+
+/// How every report begins.
+pub const TITLE: &str = "# Import from ";
 
 /// Longer text from an export is truncated.
 const TEXT_CHARACTERS_MAX: usize = 200;
@@ -55,6 +61,8 @@ enum Emphasis {
     Step,
     /// Everything, as a warning, because access differs from that in the source.
     Warning,
+    /// Everything, as an error until the user accepts it, and then only the heading.
+    Wider(WiderAccess),
 }
 
 impl ImportReport {
@@ -73,9 +81,37 @@ impl ImportReport {
         self.add(Emphasis::Heading, heading, advice, entries);
     }
 
-    /// Like [`Self::missing`], for items that widen access or lock clients out. The terminal shows them too.
+    /// Like [`Self::missing`], for items that change access or lock clients out. The terminal shows them too.
     pub fn warning(&mut self, heading: &str, advice: &str, entries: Vec<String>) {
         self.add(Emphasis::Warning, heading, advice, entries);
+    }
+
+    /// Like [`Self::missing`], for items that allow what the source rejected. They stop the import.
+    pub fn wider(&mut self, kind: WiderAccess, heading: &str, advice: &str, entries: Vec<String>) {
+        self.add(Emphasis::Wider(kind), heading, advice, entries);
+    }
+
+    /// The error for the wider access that the user has not accepted, if there is any.
+    pub fn refusal(&self, accepted: &[WiderAccess]) -> Option<String> {
+        let (mut lines, mut kinds) = (Vec::new(), Vec::new());
+        for section in &self.missing {
+            let Emphasis::Wider(kind) = section.emphasis else { continue };
+            if !accepted.contains(&kind) {
+                lines.push(format!("{}. {}", section.heading, section.advice));
+                lines.extend(section.details());
+                kinds.extend(kind.to_possible_value().map(|value| value.get_name().to_owned()));
+            }
+        }
+        kinds.sort_unstable();
+        kinds.dedup();
+        (!kinds.is_empty()).then(|| {
+            format!(
+                "the import would allow more than its source, so no fleet file was written\n{}\nTo import anyway, \
+                 add --accept {}",
+                lines.join("\n"),
+                kinds.join(",")
+            )
+        })
     }
 
     /// Adds a subsection with shell commands to run after `rookery apply`. The terminal shows it as the next step.
@@ -112,7 +148,9 @@ impl ImportReport {
     pub fn summary(&self, file: &str, apply: &str) -> Vec<String> {
         let sections = |emphasis| self.missing.iter().filter(move |section| section.emphasis == emphasis);
         let (mut lines, file) = (Vec::new(), one_line(file));
-        lines.extend(sections(Emphasis::Heading).map(|section| format!("{}; see {file}", section.heading)));
+        let brief =
+            self.missing.iter().filter(|it| matches!(it.emphasis, Emphasis::Heading | Emphasis::Wider(_)));
+        lines.extend(brief.map(|section| format!("{}; see {file}", section.heading)));
         for section in sections(Emphasis::Warning) {
             lines.push(format!("warning: {}; see {file}", section.heading));
             lines.push(format!("  {}", section.advice));
@@ -131,7 +169,7 @@ impl ImportReport {
     }
 
     pub fn to_markdown(&self) -> String {
-        let mut out = format!("# Import from {}\n\n## Imported\n\n", self.source);
+        let mut out = format!("{TITLE}{}\n\n## Imported\n\n", self.source);
         for taken in &self.taken {
             let _ = writeln!(out, "- {taken}");
         }
@@ -218,6 +256,24 @@ mod tests {
                         ### Devices without a credential: 1\n\nSet a password.\n\n- `pump-1`\n\n## What to do\n\n1. Look.\n";
         assert_eq!(report.to_markdown(), expected);
         assert_eq!(report.summary("report.md", "apply")[0], "Devices without a credential: 1; see report.md");
+    }
+
+    /// An import only warned that it admitted clients that its source had rejected.
+    #[test]
+    fn each_kind_of_wider_access_must_be_accepted() {
+        let mut report = ImportReport::new("a test");
+        report.wider(WiderAccess::LostDenials, "Nothing", "", Vec::new());
+        assert_eq!(report.refusal(&[]), None);
+        report.wider(WiderAccess::UnusedColumns, "Columns", "Map them.", vec![code("banned")]);
+        report.wider(WiderAccess::AnyClientId, "Users", "Check them.", vec![code("pump")]);
+        assert!(report.refusal(&[]).unwrap().ends_with("--accept any-client-id,unused-columns"));
+        let refusal = report.refusal(&[WiderAccess::AnyClientId]).unwrap();
+        assert!(
+            refusal.ends_with(
+                "Columns: 1. Map them.\n  - `banned`\nTo import anyway, add --accept unused-columns"
+            )
+        );
+        assert_eq!(report.refusal(&[WiderAccess::AnyClientId, WiderAccess::UnusedColumns]), None);
     }
 
     /// Restrictions that an import dropped were at best a count on the terminal.

@@ -112,7 +112,10 @@ fn a_certificate_that_was_revoked_meanwhile_does_not_stay() {
         "aws/principals-pump-1.json",
         &json!({"principals": [format!("{ACCOUNT}cert/{id}")]}).to_string(),
     );
-    assert!(migration.import("aws aws").contains("whose status is not in the export: 1"));
+    let (code, _, complaint) = migration.run("import aws aws");
+    assert!(code == 1 && complaint.contains("--accept unknown-certificates"), "{complaint}");
+    let report = migration.import("aws aws --accept unknown-certificates");
+    assert!(report.contains("whose status is not in the export: 1"));
     migration.write(
         "aws/c.json",
         &json!({"certificates": [{"certificateId": id, "status": "REVOKED"}]}).to_string(),

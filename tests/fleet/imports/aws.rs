@@ -215,7 +215,8 @@ fn policies_give_what_they_give_in_aws() {
         let things: Vec<AwsThing> = (0..THINGS).map(|number| generator.thing(number)).collect();
         let migration = Migration::new(&format!("aws-{seed}"));
         export(&migration, &things);
-        let (report, devices) = (migration.import("aws aws"), migration.devices());
+        let (report, devices) =
+            (migration.import("aws aws --accept unknown-certificates"), migration.devices());
         for thing in &things {
             let device =
                 devices.iter().find(|device| device["name"] == thing.name).expect("each thing is a device");

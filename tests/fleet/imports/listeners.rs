@@ -229,7 +229,7 @@ impl Deployment {
     /// with each printed `rookery serve`, and the text on the terminal.
     fn in_rookery(&self, meter: &Certificate) -> (Vec<Access>, String) {
         let mut shell = Shell::new(&self.directory);
-        let (code, terminal) = shell.attempt("rookery import mosquitto --conf mosquitto.conf --out fleet");
+        let (code, terminal) = shell.attempt("rookery import mosquitto --conf mosquitto.conf --accept password-without-certificate,any-client-id");
         let commands = terminal.lines().filter_map(|line| line.strip_prefix("    "));
         let (serve, commands): (Vec<&str>, Vec<&str>) =
             commands.partition(|it| it.starts_with("rookery serve") || it.starts_with("export "));

@@ -101,7 +101,7 @@ fn unknown_column(number: usize, column: &TableColumn, header: Location, errors:
     }
 }
 
-fn device(table: &DeviceTable<'_>, row: &DeviceRow<'_>, location: Location, has_maps: [bool; 2]) -> Node {
+fn device<'a>(table: &DeviceTable<'a>, row: &DeviceRow<'a>, location: Location, has_maps: [bool; 2]) -> Node {
     let node = |content| Node { location, content };
     let entry = |key: &str, content| (Key { text: key.to_owned(), location }, node(content));
     let [mut device, mut labels, mut aliases, mut certificate, mut password] = [const { Vec::new() }; 5];
@@ -126,10 +126,12 @@ fn device(table: &DeviceTable<'_>, row: &DeviceRow<'_>, location: Location, has_
             Field::PasswordGenerate => {
                 (&mut password, "generate", if is_one_of(&YES) { "true" } else { cell })
             }
-            Field::Password | Field::Salt => continue,
+            Field::Password | Field::Salt | Field::Enabled | Field::Disabled => continue,
         };
         entries.push(entry(key, Content::Word(cell.to_owned())));
     }
+    // A table never enables a device, because an inventory may not know that an operator has locked the device out.
+    device.extend(table.is_disabled(row).then(|| entry("disabled", Content::Word("true".to_owned()))));
     let maps = [("labels", labels), ("topic_aliases", aliases)].into_iter().zip(has_maps);
     device.extend(maps.filter(|(_, has)| *has).map(|((key, map), _)| entry(key, Content::Map(map))));
     if !certificate.is_empty() {

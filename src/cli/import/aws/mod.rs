@@ -25,7 +25,7 @@ use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::{self, SourceRights};
 use super::{SHARED_USERNAMES, registry_of, source_of};
-use crate::arguments::import::AwsArguments;
+use crate::arguments::import::{AwsArguments, WiderAccess};
 use crate::error::CliError;
 use crate::session_settings::GivenSessionSettings;
 use crate::source::SourcePart;
@@ -246,7 +246,8 @@ impl<'a> ThingLogins<'a> {
             "These certificates and their policies were skipped because of `iot:Connect`.",
             locked_out,
         );
-        report.warning(
+        report.wider(
+            WiderAccess::UnknownCertificates,
             "Certificates with an unclear connect permission",
             "These certificates can authenticate, but no rule grants them topics. `iot:Connect` has an \
              unsupported condition, or is in a policy that may not be attached to them.",
@@ -263,7 +264,8 @@ impl<'a> ThingLogins<'a> {
              certificate for the other.",
             shared,
         );
-        report.warning(
+        report.wider(
+            WiderAccess::UnknownCertificates,
             "Certificates whose status is not in the export",
             "They can log in, even if they were revoked. Add the output of `aws iot list-certificates`, and import again.",
             undescribed,

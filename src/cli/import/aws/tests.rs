@@ -11,7 +11,8 @@ fn imported(files: &[(&str, String)]) -> Result<(ImportedRegistry, String), Stri
     for (name, text) in files {
         fs::write(folder.path().join(name), text).unwrap();
     }
-    let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
+    let destination =
+        Destination { out: "fleet".into(), overwrite: false, generate_passwords: false, accept: Vec::new() };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
     let read = import(&AwsArguments {
         path: folder.path().to_owned(),

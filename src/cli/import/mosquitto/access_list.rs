@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::entry::{ANONYMOUS, AccessEntry, Placeholders};
+use crate::arguments::import::WiderAccess;
 use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::report::{ImportReport, code};
 
@@ -54,21 +55,27 @@ impl AccessList {
                 "was always denied, but a user's own lines now win: repeat the denial below each `user` line",
             )
         });
-        let general = self.anonymous.iter().map(|line| match line.entry.is_allow {
-            true => entry(line, "was allowed for every user, but is not now: change `topic` to `pattern`"),
-            false => entry(
+        let general = |is_allow| self.anonymous.iter().filter(move |line| line.entry.is_allow == is_allow);
+        let general_denials = general(false).map(|line| {
+            entry(
                 line,
                 "was denied to every user, but is not now: change `topic` to `pattern`, and repeat the denial below \
                  each `user` line",
-            ),
+            )
         });
+        let grants = general(true).map(|line| {
+            entry(line, "was allowed for every user, but is not now: change `topic` to `pattern`")
+        });
+        let advice = "The passwords come from go-auth, but the ACL was read with Mosquitto's rules. Edit a copy of the \
+                      ACL, and import again.";
+        let denials = denials.chain(general_denials).collect();
+        report.wider(WiderAccess::LostDenials, "Denials that go-auth read differently", advice, denials);
         let backends = "superusers and the topics that other backends allowed are missing. Home Assistant's add-on \
                         allows all topics that way, so import its passwords without `--acl`";
         report.warning(
             "Differences from go-auth's ACL rules",
-            "The passwords come from go-auth, but the ACL was read with Mosquitto's rules. Edit a copy of the ACL, and \
-             import again.",
-            denials.chain(general).chain([backends.to_owned()]).collect(),
+            advice,
+            grants.chain([backends.to_owned()]).collect(),
         );
     }
 

@@ -10,6 +10,7 @@ use super::listener::{Listener, ListenerOptions, ListenerOrigin, boolean, is_tru
 use super::options::{self, OptionEffect};
 use super::paths;
 use super::sessions::SessionOptions;
+use crate::arguments::import::WiderAccess;
 use crate::import::errors::{FileLine, ImportErrors};
 use crate::import::files::FILE_BYTES_MAX;
 use crate::import::report::{ImportReport, code};
@@ -42,6 +43,7 @@ impl MosquittoConfiguration {
     /// Lists the options that were not imported. Only limits have their values, because others may be secrets.
     pub(super) fn report(&self, report: &mut ImportReport) {
         let (mut different, mut wider, mut bridges) = (Vec::new(), Vec::new(), Vec::new());
+        let mut prefixes = Vec::new();
         for (location, option, effect) in &self.skipped {
             let entry = |advice: &str| format!("{}: {}: {advice}", code(&location.to_string()), code(option));
             match effect {
@@ -49,6 +51,7 @@ impl MosquittoConfiguration {
                 _ if option == "require_certificate" && !self.files.has_passwords() => {
                     different.push(entry("see \"Clients with certificates\""));
                 }
+                OptionEffect::Widens(advice) if option == "clientid_prefixes" => prefixes.push(entry(advice)),
                 OptionEffect::Differs(advice) if option == "connection" => bridges.push(entry(advice)),
                 OptionEffect::Limit(setting, value) => {
                     wider.push(entry(&format!("set `{setting}` to {value}")))
@@ -57,6 +60,19 @@ impl MosquittoConfiguration {
                 OptionEffect::Widens(advice) => wider.push(entry(advice)),
             }
         }
+        report.wider(
+            WiderAccess::PasswordWithoutCertificate,
+            "Listeners that required a certificate",
+            "Rookery accepts either a password or a certificate, so the imported passwords connect there without one. \
+             If a user must have a certificate, register it, and delete that user's password.",
+            self.listeners.iter().filter(|it| self.exposes_passwords(it)).map(Listener::title).collect(),
+        );
+        report.wider(
+            WiderAccess::AnyClientId,
+            "Required client ID prefixes",
+            "A valid password is accepted with any client ID.",
+            prefixes,
+        );
         report.warning("Bridges that were not imported", "No messages cross these bridges yet.", bridges);
         report.warning(
             "Restrictions that were not imported",
@@ -68,6 +84,19 @@ impl MosquittoConfiguration {
             "Names with a dot are settings of the node (docs/reference/configuration.md).",
             different,
         );
+    }
+
+    /// Whether `listener` required a certificate, and a password alone did not work wherever it can be reached from.
+    fn exposes_passwords(&self, listener: &Listener) -> bool {
+        let is_local =
+            |it: &Listener| it.port().is_none() || it.address().is_ok_and(|it| it.ip().is_loopback());
+        let admits_password = |other: &Listener| {
+            !other.needs_key()
+                && (!is_local(other) || is_local(listener))
+                && other.files.has_passwords()
+                && listener.files.passwords.iter().all(|file| other.files.passwords.contains(file))
+        };
+        listener.needs_key() && self.files.has_passwords() && !self.listeners.iter().any(admits_password)
     }
 }
 

@@ -46,7 +46,7 @@ use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
 use super::rights::{self, SourceRights};
 use super::{SHARED_USERNAMES, hashes, registry_of, settings, source_of};
-use crate::arguments::import::MosquittoArguments;
+use crate::arguments::import::{MosquittoArguments, WiderAccess};
 use crate::error::CliError;
 use crate::source::SourcePart;
 
@@ -328,7 +328,8 @@ impl MosquittoUsers {
             self.clients().filter(|(_, client)| client.is_disabled).map(|(name, _)| code(name)).collect(),
         );
         let active = self.clients().filter(|(_, client)| !client.is_disabled);
-        report.warning(
+        report.wider(
+            WiderAccess::AnyClientId,
             "Users that were bound to a client ID",
             "Here their password is accepted with any client ID. User and `clientid`:",
             active.filter_map(|(name, client)| Some(codes([name, client.client_id.as_deref()?]))).collect(),

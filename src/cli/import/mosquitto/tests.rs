@@ -21,7 +21,8 @@ pub(super) fn imported(files: &[(&str, &str)]) -> Result<(ImportedRegistry, Stri
     }
     let [conf, passwords, acl, dynsec] = ["mosquitto.conf", "passwd", "acl", "dynsec.json"]
         .map(|name| Some(folder.path().join(name)).filter(|path| path.exists()));
-    let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
+    let destination =
+        Destination { out: "fleet".into(), overwrite: false, generate_passwords: false, accept: Vec::new() };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
     let (passwords, source) = (passwords.into_iter().collect(), "m".to_owned());
     let read = import(&MosquittoArguments {
@@ -295,10 +296,11 @@ fn an_acl_of_go_auth_gets_warnings() {
     let list =
         "topic read news\ntopic deny doors/#\npattern deny %u/key\npattern %u/#\nuser pump-1\ntopic #\n";
     let report = with(&passwords, list);
-    let warning = section(&report, "Differences from go-auth's ACL rules: 4");
-    for part in ["acl:1`: `news` was allowed", "acl:2`: `doors/#` was denied", "acl:3`: `%u/key` was always"]
-    {
-        assert!(warning.contains(part), "{part}: {warning}");
+    let warning = section(&report, "Differences from go-auth's ACL rules: 2");
+    assert!(warning.contains("acl:1`: `news` was allowed"), "{warning}");
+    let denials = section(&report, "Denials that go-auth read differently: 2");
+    for part in ["acl:2`: `doors/#` was denied", "acl:3`: `%u/key` was always"] {
+        assert!(denials.contains(part), "{part}: {denials}");
     }
     assert!(!report.contains("### Anonymous") && !report.contains("No topic is granted"), "{report}");
     assert!(!with(PASSWORDS, list).contains("go-auth"));

@@ -25,7 +25,7 @@ use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::values::is_time;
 use super::{SHARED_USERNAMES, registry_of, settings};
-use crate::arguments::import::CsvArguments;
+use crate::arguments::import::{CsvArguments, WiderAccess};
 use crate::error::CliError;
 use crate::large_file::{self, FileLayout};
 
@@ -68,7 +68,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     for row in &table.rows {
         let cells: Vec<_> = table.cells(row).collect();
         let device = reader.device(&location.at(row.line as u64), &cells, registry.devices.len());
-        registry.devices.push(device);
+        registry.devices.push(ImportedDevice { is_disabled: table.is_disabled(row), ..device });
     }
     check_unique(&registry.devices, &table, &location, reader.errors);
     reader.report(&table, &mut report);
@@ -188,8 +188,8 @@ impl RowReader<'_> {
                         hash_error = Some(error);
                     }
                 },
-                // Read together with the hash.
-                Field::Salt => {}
+                // Read together with the hash, or for the whole row.
+                Field::Salt | Field::Enabled | Field::Disabled => {}
                 // `columns` filters these fields out.
                 Field::CertificateFingerprint | Field::PasswordEnv | Field::PasswordGenerate => {}
             }
@@ -257,11 +257,12 @@ impl RowReader<'_> {
             "Import again with `--map FIELD=COLUMN` if one of them matters, for example `--map label.site=COLUMN`.",
             others.collect(),
         );
-        let skipped = table.columns.iter().filter(|column| column.fields.is_empty());
-        report.warning(
+        let skipped = table.columns.iter().filter(|it| it.fields.is_empty() && it.first_line.is_some());
+        report.wider(
+            WiderAccess::UnusedColumns,
             "Columns that may restrict access",
-            "These columns were not imported, so every row becomes a device that can connect. Remove the rows that \
-             must not, or run `rookery device disable` for them.",
+            "These columns are not imported, so every row becomes a device that can connect. Use `--map \
+             enabled=COLUMN` or `--map disabled=COLUMN`, or remove the rows that must not connect.",
             skipped.filter(|column| may_restrict(&column.name)).map(|column| code(&column.name)).collect(),
         );
         report.missing(

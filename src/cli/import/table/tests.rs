@@ -20,7 +20,8 @@ fn import_hashes(
     fs::write(&file, bytes).unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(folder.path().join("c.pem"), made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
-    let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
+    let destination =
+        Destination { out: "fleet".into(), overwrite: false, generate_passwords: false, accept: Vec::new() };
     let registry = RegistryArguments { registry_name: Some("plant-7".into()), registry_id: None };
     let map = map.iter().map(|text| (*text).to_owned()).collect();
     let read = import(&CsvArguments {
@@ -34,6 +35,21 @@ fn import_hashes(
     });
     let (mut fleet, report) = read.map_err(|error| error.to_string())?;
     Ok((fleet.registries.remove(0).devices, report.to_markdown()))
+}
+
+/// A user with `enabled=false` could connect.
+#[test]
+fn rows_that_must_not_connect_become_disabled_devices() {
+    let disabled = |table: &str, map: &[&str]| {
+        import_bytes(table.as_bytes(), map)
+            .map(|(devices, _)| Vec::from_iter(devices.iter().map(|it| it.is_disabled)))
+    };
+    assert_eq!(disabled("id,Enabled\na,TRUE\nb,f\nc,0\n", &[]), Ok(vec![false, true, true]));
+    assert_eq!(disabled("id,disabled\na,\nb,yes\nc,no\n", &[]), Ok(vec![false, true, false]));
+    assert_eq!(disabled("id,status\na,active\nb,Inactive\n", &["enabled=status"]), Ok(vec![false, true]));
+    for unclear in ["id,enabled\na,\n", "id,enabled\na,soon\n"] {
+        assert!(disabled(unclear, &[]).unwrap_err().contains("enabled must be true or false"), "{unclear}");
+    }
 }
 
 #[test]

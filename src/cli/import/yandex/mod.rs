@@ -15,7 +15,7 @@ use super::errors::ImportErrors;
 use super::files::{self, SourceContent};
 use super::fleet::{ImportedDevice, ImportedFleet, ImportedRegistry, ImportedSpace};
 use super::report::{ImportReport, code, codes};
-use crate::arguments::import::YandexArguments;
+use crate::arguments::import::{WiderAccess, YandexArguments};
 use crate::error::CliError;
 use crate::session_settings::GivenSessionSettings;
 
@@ -227,9 +227,10 @@ fn report_rest(export: &YandexExport, foreign: Vec<String>, report: &mut ImportR
          Registry, name and stream of each:",
         export.streams.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
     );
-    report.warning(
-        "Objects that were not active",
-        "They were imported and can connect. Remove them from the fleet file, or disable them. ID and status:",
+    report.wider(
+        WiderAccess::DeletedResources,
+        "Objects that were being deleted",
+        "Once imported, they can connect. Remove them from the export or the fleet file. ID and status:",
         export.inactive.iter().map(|parts| codes(parts.iter().map(String::as_str))).collect(),
     );
     report.missing(

@@ -305,7 +305,7 @@ impl ObjectReader<'_> {
     fn space(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
         let location = self.location.at(node.line());
-        self.note_skipped(node, &id, &["DELETING"]);
+        self.note_skipped(node, &id);
         let log = node.get("log_options");
         if node.has_any(&["log_group_id"]) || node.text("status") == "DISABLED" {
             self.export.named.registries.entry(id.clone()).or_insert_with(|| location.clone());
@@ -360,7 +360,7 @@ impl ObjectReader<'_> {
     fn device(&mut self, node: &Node, around: Surroundings<'_>) {
         let Some(id) = self.id(node) else { return };
         let location = self.location.at(node.line());
-        self.note_skipped(node, &id, &["DELETING", "DISABLED"]);
+        self.note_skipped(node, &id);
         let registry = match node.text("registry_id") {
             "" => around.owner,
             registry => registry,
@@ -375,6 +375,7 @@ impl ObjectReader<'_> {
             labels: owned(node.texts("labels")),
             topic_aliases: owned(node.texts("topic_aliases")),
             created_at: node.text("created_at").to_owned(),
+            is_disabled: node.text("status") == "DISABLED",
             ..ImportedDevice::default()
         };
         match self.export.devices.get_mut(&id) {
@@ -387,6 +388,7 @@ impl ObjectReader<'_> {
                 ];
                 merge(&mut self.export.contradictions, &id, pairs);
                 merge_labels(&mut self.export.contradictions, &id, &mut found.device.labels, &device.labels);
+                found.device.is_disabled |= device.is_disabled;
                 for (alias, target) in device.topic_aliases {
                     self.export.aliases.push(FoundAlias { device: id.clone(), alias, target });
                 }
@@ -399,10 +401,10 @@ impl ObjectReader<'_> {
         self.visit_inside(node, &id);
     }
 
-    /// Notes a status in which the object could not connect, and the fields that the import does not know.
-    fn note_skipped(&mut self, node: &Node, id: &str, inactive: &[&str]) {
+    /// Notes an object that was being deleted, and the fields that the import does not know.
+    fn note_skipped(&mut self, node: &Node, id: &str) {
         let status = node.text("status");
-        if inactive.contains(&status) {
+        if status == "DELETING" {
             self.export.inactive.insert([id.to_owned(), status.to_owned()]);
         }
         let known = KNOWN_FIELDS.map(|key| node.get(key));

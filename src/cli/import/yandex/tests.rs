@@ -39,7 +39,8 @@ fn write(folder: &Path, files: &[(&str, &str)]) {
 
 fn arguments(path: &Path, registry: &[&str], broker: &[&str]) -> YandexArguments {
     let owned = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect();
-    let destination = Destination { out: "fleet".into(), overwrite: false, generate_passwords: false };
+    let destination =
+        Destination { out: "fleet".into(), overwrite: false, generate_passwords: false, accept: Vec::new() };
     YandexArguments {
         path: path.to_owned(),
         registry: owned(registry),
@@ -263,10 +264,7 @@ fn nothing_about_an_object_is_dropped_silently() {
     let (fleet, report) = import(&arguments(folder.path(), &[], &[])).unwrap();
     let space = &fleet.registries[0].space;
     assert!(space.disabled && space.labels["a"] == "b", "{space:?}");
-    let printed = report.summary("report.md", "apply").join("\n");
-    assert!(
-        printed.contains("warning: Objects that were not active: 1") && printed.contains(FIRST),
-        "{printed}"
-    );
+    let printed = report.refusal(&[]).unwrap();
+    assert!(printed.contains("Objects that were being deleted: 1") && printed.contains(FIRST), "{printed}");
     assert!(report.to_markdown().contains("Unrecognized fields: 1"), "{printed}");
 }

@@ -22,6 +22,9 @@ pub enum Field {
     /// The column [`TYPE_COLUMN`].
     Type,
     CreatedAt,
+    /// Whether the device may connect. [`super::DeviceTable::is_disabled`] reads this field and the next.
+    Enabled,
+    Disabled,
     Label(String),
     Alias(String),
     CertificateFile,
@@ -42,11 +45,13 @@ pub enum Field {
 const TYPE_COLUMN: &str = "device.type";
 
 /// Column names of all fields except the type, labels and aliases.
-const FIELDS: [(&str, Field); 14] = [
+const FIELDS: [(&str, Field); 16] = [
     ("id", Field::Id),
     ("name", Field::Name),
     ("description", Field::Description),
     ("created_at", Field::CreatedAt),
+    ("enabled", Field::Enabled),
+    ("disabled", Field::Disabled),
     ("certificate_file", Field::CertificateFile),
     ("certificate_pem", Field::CertificatePem),
     ("certificate_sha256", Field::CertificateSha256),
@@ -83,6 +88,8 @@ impl Field {
                 | Self::Description
                 | Self::Type
                 | Self::CreatedAt
+                | Self::Enabled
+                | Self::Disabled
                 | Self::Label(_)
                 | Self::Alias(_)
         )

@@ -1,11 +1,13 @@
 //! Parses CSV and similar device tables, for `devices_from`, `rookery import csv` and the console's import.
 //!
 //! [`records`] splits the text into cells, [`header`] finds the header row and maps its columns to [`Field`]s, and
-//! [`spreadsheet`] detects totals rows and values that a spreadsheet has altered.
+//! [`spreadsheet`] detects totals rows and values that a spreadsheet has altered. [`access`] reads the columns
+//! `enabled` and `disabled`.
 //!
 //! Every non-empty line below the header becomes a row, an error or a note, because `--prune` would delete a device
 //! that was skipped silently. Messages never quote a cell that may be secret.
 
+mod access;
 mod header;
 mod records;
 mod spreadsheet;
@@ -104,6 +106,11 @@ impl<'a> DeviceTable<'a> {
         })
     }
 
+    /// Whether a row's cell in the column `enabled` or `disabled` says that the device must not connect.
+    pub fn is_disabled(&self, row: &DeviceRow<'a>) -> bool {
+        access::is_disabled(self, row).unwrap_or(true)
+    }
+
     fn take(&mut self, header: &TableHeader, line: usize, cells: Vec<Cow<'a, str>>, is_last: bool) {
         let count = cells.len();
         let cells: Vec<_> =
@@ -145,6 +152,7 @@ impl<'a> DeviceTable<'a> {
             }
         }
         let damages = self.cells(&row).filter_map(|(field, cell)| spreadsheet::damage(field, cell));
+        let damages = damages.chain(access::is_disabled(self, &row).err());
         let damages: Vec<LineMessage> = damages.map(|rule| (line, rule)).collect();
         if damages.is_empty() {
             self.rows.push(row);
