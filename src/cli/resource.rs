@@ -284,7 +284,7 @@ impl Pages {
         Self { inspect, ..self }
     }
 
-    /// Makes [`Pages::take`] call `inspect_last` on the last page that it reads, for fields that cover earlier pages.
+    /// Makes [`Pages::finish`] call `inspect_last` on the last page, for fields that cover earlier pages.
     #[must_use]
     pub fn inspecting_last(self, inspect_last: Inspector) -> Self {
         Self { inspect_last, ..self }
@@ -302,9 +302,19 @@ impl Pages {
         request["page_token"] = json!(token);
         let answer = client.call(self.service, self.method, request).await?;
         (self.inspect)(&answer)?;
-        let next = text_of(&answer, "next_page_token")?;
-        self.token = (!next.is_empty()).then_some(next);
+        let next = answer.get_field_by_name("next_page_token");
+        self.token = next.and_then(|next| next.as_str().map(str::to_owned)).filter(|next| !next.is_empty());
         Ok(Some(entries(self.last.insert(answer), self.field)))
+    }
+
+    /// Whether [`Self::next`] would ask for another page.
+    pub fn has_more(&self) -> bool {
+        self.token.is_some()
+    }
+
+    /// Inspects the last page that was read.
+    pub fn finish(&self) -> Result<(), CliError> {
+        self.last.iter().try_for_each(self.inspect_last)
     }
 
     /// Up to `limit` entries, and whether there are more.
@@ -323,7 +333,7 @@ impl Pages {
             };
             taken.extend(page);
         }
-        self.last.iter().try_for_each(self.inspect_last)?;
+        self.finish()?;
         let more = taken.len() > limit || self.token.is_some();
         taken.truncate(limit);
         Ok((taken, more))

@@ -130,7 +130,7 @@ pub enum FolderStrictness {
     /// If a flag, a variable or a context selects the folder.
     #[default]
     IfSelected,
-    /// Even if the folder is only the default, and even if the token cannot read the target's folder.
+    /// Even if the folder is only the default, and even if the token cannot find the target.
     Always,
     Never,
 }
@@ -170,9 +170,9 @@ pub struct AsyncArgument {
 /// How many entries to list.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct LimitArgument {
-    /// Maximum number of entries to list
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub limit: u32,
+    /// Maximum number of entries to list [default: all]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
 }
 
 /// The scope and length of a list of registries, devices or brokers.

@@ -8,13 +8,13 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
-use super::list::note_more;
+use super::listing::Listing;
 use crate::arguments::Format;
 use crate::arguments::admin::{GrantArgument, OperationCommand, RolesArguments, TokenCommand, TokenRole};
 use crate::error::CliError;
-use crate::output::table::{self, CREATED_AT, Column, EXPIRES_AT, ID, LAST_USED_AT, NAME};
+use crate::output::table::{CREATED_AT, Column, EXPIRES_AT, ID, LAST_USED_AT, NAME};
 use crate::output::value::{Spelling, Value};
-use crate::output::{print_message, print_object, write};
+use crate::output::{print_message, print_object};
 use crate::resource::Pages;
 
 const TOKEN_SERVICE: &str = "rookery.admin.v1.TokenService";
@@ -30,6 +30,7 @@ const TOKEN_COLUMNS: &[Column] = &[
     Column::new("GRANTS", "grants"),
     EXPIRES_AT.place(0),
     LAST_USED_AT,
+    Column::new("PERSON", "person").only_if(|row| row.get("person").is_some()),
 ];
 
 impl CommandContext {
@@ -64,20 +65,10 @@ impl CommandContext {
             TokenCommand::List(limit) => {
                 let pages = Pages::of_service(TOKEN_SERVICE, "List", "tokens", json!({}));
                 if self.format != Format::Text {
-                    return self.list_pages(pages, limit.limit, TOKEN_PAGE_MAX, TOKEN_COLUMNS).await;
+                    return self.list_pages(pages, limit.limit, TOKEN_COLUMNS).await;
                 }
-                let (tokens, more) = pages.take(&mut self.client, limit.limit, TOKEN_PAGE_MAX).await?;
-                let rows = tokens.iter().map(|token| Ok(row(Value::from_message(token, Spelling::Snake)?)));
-                let rows = rows.collect::<Result<Vec<_>, CliError>>()?;
-                let mut columns = TOKEN_COLUMNS.to_vec();
-                if rows.iter().any(|row| row.get("person").is_some()) {
-                    columns.push(Column::new("PERSON", "person"));
-                }
-                write(&table::shown(&columns, &rows))?;
-                if more {
-                    note_more(limit.limit);
-                }
-                Ok(())
+                let listing = Listing::new(self.format, TOKEN_COLUMNS, limit.limit);
+                listing.print(self, pages, |token| Value::from_message(token, Spelling::Snake).map(row)).await
             }
             TokenCommand::Revoke { ids } => {
                 let mut found = Vec::new();

@@ -1,11 +1,12 @@
 //! Lists client certificates with their subject, expiry and last use, for all owners or for one.
 
+use prost_reflect::DynamicMessage;
 use rookery_proto::rookery::devices::v1::CertificateSummary;
 use serde_json::json;
 use tonic::Code;
 
 use super::CommandContext;
-use super::list::note_more;
+use super::listing::Listing;
 use crate::arguments::Format;
 use crate::arguments::credential::AllCertificatesCommand;
 use crate::error::CliError;
@@ -49,23 +50,9 @@ impl CommandContext {
         };
         let request = json!({ "space_id": space_id, "ends_within_s": expires_within });
         let pages = Pages::of_service(CREDENTIALS, "ListCertificates", "certificates", request);
-        let (certificates, more) = pages.take(&mut self.client, limit.limit, PAGE_MAX).await?;
-        let mut rows = Vec::new();
-        for certificate in &certificates {
-            let mut row = Value::facts(certificate, self.format.spelling())?;
-            if self.format == Format::Text {
-                let name = Some(row.text("entity_name")).filter(|name| !name.is_empty());
-                let owner = format!("{} {}", row.text("entity_type"), name.unwrap_or(row.text("entity_id")));
-                row.push_text("owner", &owner);
-                row = table_row(row);
-            }
-            rows.push(row);
-        }
-        self.print_with_folders(COLUMNS_OF_ALL, rows, "space_id").await?;
-        if more {
-            note_more(limit.limit);
-        }
-        Ok(())
+        let format = self.format;
+        let listing = Listing::new(format, COLUMNS_OF_ALL, limit.limit).with_folders("space_id");
+        listing.print(self, pages, |certificate| row_with_owner(certificate, format)).await
     }
 
     /// Whether the owner has connected with this certificate, and with none of its others. Only a warning depends on
@@ -107,6 +94,17 @@ impl CommandContext {
         }
         self.print_rows(COLUMNS_OF_ONE, rows)
     }
+}
+
+fn row_with_owner(certificate: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    let mut row = Value::facts(certificate, format.spelling())?;
+    if format != Format::Text {
+        return Ok(row);
+    }
+    let name = Some(row.text("entity_name")).filter(|name| !name.is_empty());
+    let owner = format!("{} {}", row.text("entity_type"), name.unwrap_or(row.text("entity_id")));
+    row.push_text("owner", &owner);
+    Ok(table_row(row))
 }
 
 /// Leaves the column REVOKED empty for a valid certificate, so that a terminal shows the column only when needed.

@@ -149,6 +149,6 @@ impl CommandContext {
         };
         let request = REGISTRY.by_id(&REGISTRY.id_of(&mut self.client, &reference).await?);
         let pages = Pages::new(&DEVICE, "List", DEVICE.list_field, request);
-        self.list_pages(pages, list.limit.limit, DEVICE.page_size_max, ID_AND_NAME).await
+        self.list_pages(pages, list.limit.limit, ID_AND_NAME).await
     }
 }

@@ -5,9 +5,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
-use super::list::note_more;
 use super::queue::{CLIENT_ID, DROPPED, ENTITY, WAITING, flattened, note_silent_partitions};
-use super::session::PAGE_MAX;
 use crate::arguments::Format;
 use crate::arguments::group::GroupCommand;
 use crate::entity::{ENTITIES, SPACES};
@@ -60,12 +58,7 @@ impl CommandContext {
                     note_silence(page.silent_partitions, &page.silent_nodes);
                     Ok(())
                 });
-                let (groups, more) = pages.take(&mut self.client, limit.limit, PAGE_MAX).await?;
-                self.print_flattened(GROUP_COLUMNS, &groups).await?;
-                if more {
-                    note_more(limit.limit);
-                }
-                Ok(())
+                self.list_flattened(pages, limit.limit, GROUP_COLUMNS).await
             }
             GroupCommand::Show { id } => {
                 let answer = self.client.call(GROUPS, "Get", json!({ "group_id": id })).await?;

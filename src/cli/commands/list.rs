@@ -1,9 +1,11 @@
 //! Shared implementation of the `list` commands.
 
+use prost_reflect::DynamicMessage;
 use rookery_proto::rookery::admin::v1::FolderSummary;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
+use super::listing::Listing;
 use crate::arguments::{FolderListArguments, Format};
 use crate::error::{CliError, folder_list};
 use crate::output::table::Column;
@@ -24,26 +26,27 @@ fn folders_with(kind: &ResourceKind, folders: Vec<FolderSummary>) -> Vec<String>
     folders.into_iter().filter(|folder| count(folder) > 0).map(|folder| folder.id).collect()
 }
 
-/// Notes that `--limit` truncated a list.
-pub(super) fn note_more(limit: u32) {
-    note(&format!("note: there are more than {limit}; list them with a higher --limit"));
+/// Adds the folder to a row of `--all-folders`. The API's devices have no such field.
+pub(super) fn with_folder(format: Format, mut row: Value, folder: &str, list: FolderListArguments) -> Value {
+    let field = if format == Format::JsonRest { "folderId" } else { FOLDER.field };
+    if list.all_folders && row.get(field).is_none() {
+        row.push_text(field, folder);
+    }
+    row
 }
 
 impl CommandContext {
-    /// Prints up to `limit` entries of a paginated method, with a note if there are more.
+    /// Prints the entries of a paginated method.
     pub(super) async fn list_pages(
         &mut self,
         pages: Pages,
-        limit: u32,
-        page_size_max: u32,
+        limit: Option<u32>,
         columns: &[Column],
     ) -> Result<(), CliError> {
-        let (messages, more) = pages.take(&mut self.client, limit, page_size_max).await?;
-        print_list(self.format, columns, &messages)?;
-        if more {
-            note_more(limit);
-        }
-        Ok(())
+        let spelling = self.format.spelling();
+        Listing::new(self.format, columns, limit)
+            .print(self, pages, |it| Value::from_message(it, spelling))
+            .await
     }
 
     /// Lists the resources of a kind in the selected folder, or in all folders.
@@ -53,25 +56,16 @@ impl CommandContext {
         list: FolderListArguments,
         columns: &[Column],
     ) -> Result<(), CliError> {
-        let (limit, mut rows, mut is_truncated) = (list.limit.limit, Vec::new(), false);
+        let columns: Vec<_> = columns.iter().copied().chain(list.all_folders.then_some(FOLDER)).collect();
+        let (format, mut listing) = (self.format, Listing::new(self.format, &columns, list.limit.limit));
         for folder in self.folders_to_list(kind, list).await? {
             let pages = Pages::new(kind, "List", kind.list_field, json!({ "folder_id": folder }));
-            let (resources, more) =
-                pages.take(&mut self.client, limit - rows.len() as u32, kind.page_size_max).await?;
-            for resource in &resources {
-                let row = Value::from_message(resource, self.format.spelling())?;
-                rows.push(self.with_folder(row, &folder, list));
-            }
-            if more {
-                is_truncated = true;
-                break;
-            }
+            let row = |resource: &DynamicMessage| -> Result<Value, CliError> {
+                Ok(with_folder(format, Value::from_message(resource, format.spelling())?, &folder, list))
+            };
+            listing.add(self, pages, row).await?;
         }
-        let columns: Vec<_> = columns.iter().copied().chain(list.all_folders.then_some(FOLDER)).collect();
-        self.print_rows(&columns, rows)?;
-        if is_truncated {
-            note_more(limit);
-        }
+        listing.finish(self).await?;
         self.mention_other_folders(kind, list).await
     }
 
@@ -85,15 +79,6 @@ impl CommandContext {
             return Ok(vec![self.client.folder_id().await?]);
         }
         Ok(folders_with(kind, self.client.readable_folders().await?))
-    }
-
-    /// Adds the folder to a row of `--all-folders`. The API's devices have no such field.
-    pub(super) fn with_folder(&self, mut row: Value, folder: &str, list: FolderListArguments) -> Value {
-        let field = if self.format == Format::JsonRest { "folderId" } else { FOLDER.field };
-        if list.all_folders && row.get(field).is_none() {
-            row.push_text(field, folder);
-        }
-        row
     }
 
     /// Names the folders that a list omitted. Scripts that select a folder or an output format get no such note.

@@ -12,6 +12,7 @@ use rookery_proto::rookery::messages::v1::Message;
 use serde_json::json;
 
 use super::CommandContext;
+use super::listing::Listing;
 use crate::arguments::Format;
 use crate::arguments::message::{FollowMessages, MessageCommand, PublishMessages, StoredMessages};
 use crate::arguments::target::Reference;
@@ -53,19 +54,12 @@ impl CommandContext {
             MessageCommand::List { stored, limit } => {
                 let request = self.stored(stored).await?;
                 let pages = Pages::of_service(MESSAGES, "ReadStored", "messages", request);
-                let (messages, more) = pages.take(&mut self.client, limit.limit, PAGE_MAX).await?;
-                let rows = messages.iter().map(|message| match self.format {
+                let format = self.format;
+                let to_row = |message: &DynamicMessage| match format {
                     Format::Text => row(message),
-                    _ => object(message, self.format.spelling()),
-                });
-                self.print_rows(COLUMNS, rows.collect::<Result<Vec<_>, _>>()?)?;
-                if more {
-                    note(&format!(
-                        "note: there are more than {}; list them with a higher --limit",
-                        limit.limit
-                    ));
-                }
-                Ok(())
+                    _ => object(message, format.spelling()),
+                };
+                Listing::new(format, COLUMNS, limit.limit).print(self, pages, to_row).await
             }
             MessageCommand::Delete { stored, confirmed } => {
                 let request = self.stored(stored).await?;

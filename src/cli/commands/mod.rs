@@ -1,7 +1,7 @@
 //! Command implementations: each sends API requests and prints the responses.
 //!
-//! Reading order: [`list`] and [`change`] have the code that most commands share. [`folder_column`] adds folders to
-//! tables, and [`protection`] asks before far-reaching changes. Then, by subject:
+//! Reading order: [`list`], [`listing`] and [`change`] have the code that most commands share. [`folder_column`] adds
+//! folders to tables, and [`protection`] asks before far-reaching changes. Then, by subject:
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`rollout`] with its [`rollout_texts`], [`search`];
@@ -31,6 +31,7 @@ mod health;
 pub mod identity;
 mod leave;
 mod list;
+mod listing;
 pub mod login;
 mod logs;
 mod members;

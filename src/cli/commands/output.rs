@@ -9,10 +9,9 @@ use rookery_proto::rookery::outputs::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
-use super::list::note_more;
+use super::listing::Listing;
 use super::message::row;
 use super::queue::note_silent_partitions;
-use super::session::PAGE_MAX;
 use crate::arguments::Format;
 use crate::arguments::output::{
     DeadLetterCommand, NamedOutput, OutputCommand, OutputOwner, PreviewArguments, SomeDeadLetters,
@@ -325,17 +324,12 @@ impl CommandContext {
         }
     }
 
-    async fn list_dead_letters(&mut self, letters: &SomeDeadLetters, limit: u32) -> Result<(), CliError> {
+    async fn list_dead_letters(&mut self, letters: &SomeDeadLetters, limit: Option<u32>) -> Result<(), CliError> {
         let mut request = self.name_output(&letters.output).await?;
         request["ids"] = json!(letters.ids);
         let pages = Pages::of_service(OUTPUTS, "ListDeadLetters", "dead_letters", request);
-        let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-        let rows = found.iter().map(|letter| dead_letter(letter, self.format));
-        self.print_rows(DEAD_COLUMNS, rows.collect::<Result<_, _>>()?)?;
-        if more {
-            note_more(limit);
-        }
-        Ok(())
+        let format = self.format;
+        Listing::new(format, DEAD_COLUMNS, limit).print(self, pages, |letter| dead_letter(letter, format)).await
     }
 
     async fn change_dead_letters(

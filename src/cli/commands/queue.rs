@@ -8,6 +8,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
+use super::listing::Listing;
 use super::message::row;
 use crate::arguments::Format;
 use crate::arguments::queue::QueuesCommand;
@@ -17,7 +18,7 @@ use crate::mqtt::properties::object;
 use crate::output::table::{Column, EXPIRES_AT, OFFLINE_SINCE, OLDEST_AT};
 use crate::output::value::{Spelling, Value};
 use crate::output::{note, print_facts};
-use crate::resource::{entries, typed};
+use crate::resource::{Pages, entries, typed};
 
 const QUEUES: &str = "rookery.admin.v1.QueueService";
 
@@ -115,7 +116,7 @@ impl CommandContext {
             queues.zip([entries(answer, "sessions"), entries(answer, "groups")].concat()).collect();
         owners.sort_by_key(|(queue, _)| Reverse(queue.as_ref().map(|queue| queue.bytes)));
         let rows = owners.iter().map(|(_, owner)| {
-            let mut row = self.flat_row(owner)?;
+            let mut row = flat_row(owner, self.format)?;
             // Show a stable ID: the persistent session's, or else the shared subscription's.
             if self.format == Format::Text && row.get(SESSION.field).is_none() {
                 row.push(SESSION.field, Value::Text(row.text("id").to_owned()));
@@ -132,16 +133,28 @@ impl CommandContext {
         columns: &[Column],
         owners: &[DynamicMessage],
     ) -> Result<(), CliError> {
-        let rows = owners.iter().map(|owner| self.flat_row(owner)).collect::<Result<_, _>>()?;
+        let rows = owners.iter().map(|owner| flat_row(owner, self.format)).collect::<Result<_, _>>()?;
         self.print_with_folders(columns, rows, "space_id").await
     }
 
-    /// Converts a message to a row. For a table, nested objects such as the queue are flattened.
-    fn flat_row(&self, owner: &DynamicMessage) -> Result<Value, CliError> {
-        match self.format {
-            Format::Text => Value::facts(owner, Spelling::Snake).map(|it| Value::Object(flattened(it))),
-            _ => Value::facts(owner, self.format.spelling()),
-        }
+    /// As [`Self::print_flattened`], for a paginated method.
+    pub(super) async fn list_flattened(
+        &mut self,
+        pages: Pages,
+        limit: Option<u32>,
+        columns: &[Column],
+    ) -> Result<(), CliError> {
+        let format = self.format;
+        let listing = Listing::new(format, columns, limit).with_folders("space_id");
+        listing.print(self, pages, |owner| flat_row(owner, format)).await
+    }
+}
+
+/// Converts a message to a row. For a table, nested objects such as the queue are flattened.
+fn flat_row(owner: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    match format {
+        Format::Text => Value::facts(owner, Spelling::Snake).map(|it| Value::Object(flattened(it))),
+        _ => Value::facts(owner, format.spelling()),
     }
 }
 

@@ -59,7 +59,7 @@ impl CommandContext {
             RegistryCommand::ListDeviceTopicAliases { target, limit } => {
                 let id = REGISTRY.id_of(&mut self.client, &target.reference()).await?;
                 let pages = Pages::new(&REGISTRY, "ListDeviceTopicAliases", "aliases", REGISTRY.by_id(&id));
-                self.list_pages(pages, limit.limit, REGISTRY.page_size_max, ALIAS_COLUMNS).await
+                self.list_pages(pages, limit.limit, ALIAS_COLUMNS).await
             }
             RegistryCommand::Certificate(command) => self.certificate(&REGISTRY, command).await,
             RegistryCommand::Password(command) => self.password(&REGISTRY, command).await,

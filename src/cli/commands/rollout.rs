@@ -11,6 +11,7 @@ use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
+use super::listing::Listing;
 use super::rollout_texts::{
     change_text, check_bulk_change, progress, unsuccessful_end, warn_about_start, wave_text,
 };
@@ -25,7 +26,6 @@ use crate::resource::{Pages, REGISTRY, entries, typed};
 use crate::rollout_file::RolloutFile;
 
 const ROLLOUTS: &str = "rookery.devices.v1.RolloutService";
-const PAGE_SIZE_MAX: u32 = 1000;
 /// How often `--wait` reports progress.
 const PROGRESS_S: u64 = 2;
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -201,17 +201,11 @@ impl CommandContext {
     ) -> Result<(), CliError> {
         let id = REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?;
         let request = json!({ "registry_id": id, "name": named.name, "status": status.unwrap_or_default() });
-        let mut pages = Pages::of_service(ROLLOUTS, "ListDevices", "devices", request);
-        let (mut rows, mut missing) = (Vec::new(), limit.unwrap_or(u32::MAX));
-        while missing > 0
-            && let Some(page) = pages.next(&mut self.client, missing.min(PAGE_SIZE_MAX)).await?
-        {
-            missing = missing.saturating_sub(page.len() as u32);
-            for device in &page {
-                rows.push(Value::facts(device, self.format.spelling())?);
-            }
-        }
-        self.print_rows(DEVICE_COLUMNS, rows)
+        let (pages, spelling) =
+            (Pages::of_service(ROLLOUTS, "ListDevices", "devices", request), self.format.spelling());
+        Listing::new(self.format, DEVICE_COLUMNS, limit)
+            .print(self, pages, |it| Value::facts(it, spelling))
+            .await
     }
 
     /// Prints a rollout. With `wait_s`, first waits while it runs, and fails unless it is done without failures.

@@ -8,7 +8,8 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
-use super::list::{FOLDER, note_more};
+use super::list::{FOLDER, with_folder};
+use super::listing::{Listing, note_more};
 use super::presence::STATUS;
 use crate::arguments::presence::FindDevices;
 use crate::arguments::target::OptionalRegistry;
@@ -65,13 +66,10 @@ impl CommandContext {
         }
         let pages =
             Pages::of_service(STATUS, "ListDevices", "devices", request).inspecting_last(note_left_out);
-        let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-        let rows = devices.iter().map(|device| Value::facts(device, self.format.spelling()));
-        let mut rows: Vec<_> = rows.collect::<Result<_, _>>()?;
-        let folder = self.add_folders(&mut rows, "registry_id").await;
         let reads_reports = arguments.condition.as_ref().is_some_and(|it| it.contains("last_report_s"));
-        let extra_columns: Vec<_> = folder.into_iter().chain(reads_reports.then_some(LAST_REPORT)).collect();
-        self.print_summaries(rows, &extra_columns, more, limit)
+        let (format, columns) = (self.format, summary_columns(reads_reports));
+        let listing = Listing::new(format, &columns, limit).with_folders("registry_id");
+        listing.print(self, pages, |device| summary_row(device, format)).await
     }
 
     /// `device list --status`: the devices of one registry, of the selected folder, or of all folders.
@@ -89,49 +87,26 @@ impl CommandContext {
                 registries.extend(ids.into_iter().map(|id| (id, folder.clone())));
             }
         }
-        let (limit, mut rows, mut is_truncated) = (list.limit.limit, Vec::new(), false);
+        let (format, mut columns) = (self.format, summary_columns(false));
+        columns.extend(list.all_folders.then_some(FOLDER));
+        let mut listing = Listing::new(format, &columns, list.limit.limit);
         for (id, folder) in registries {
             let request = json!({ "registry_id": id, "skip_total": true });
             let pages = Pages::of_service(STATUS, "ListDevices", "devices", request);
-            let (devices, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-            for device in &devices {
-                rows.push(self.with_folder(Value::facts(device, self.format.spelling())?, &folder, list));
-            }
-            if more || rows.len() > limit as usize {
-                rows.truncate(limit as usize);
-                is_truncated = true;
-                break;
-            }
+            let row = |it: &DynamicMessage| {
+                summary_row(it, format).map(|it| with_folder(format, it, &folder, list))
+            };
+            listing.add(self, pages, row).await?;
         }
-        self.print_summaries(rows, list.all_folders.then_some(FOLDER).as_slice(), is_truncated, limit)?;
+        listing.finish(self).await?;
         if registry.reference().is_none() {
             self.mention_other_folders(&DEVICE, list).await?;
         }
         Ok(())
     }
 
-    fn print_summaries(
-        &self,
-        mut rows: Vec<Value>,
-        extra_columns: &[Column],
-        more: bool,
-        limit: u32,
-    ) -> Result<(), CliError> {
-        if self.format == Format::Text {
-            for row in &mut rows {
-                if let Some(seconds) = row.number("silent_after_s") {
-                    row.push_text(SILENT_AFTER.field, &amount::text(seconds, &TIME_UNITS));
-                }
-            }
-        }
-        self.print_rows(&summary_columns(&rows, extra_columns), rows)?;
-        if more {
-            note_more(limit);
-        }
-        Ok(())
-    }
-
-    async fn count_devices(&mut self, request: Json, limit: u32) -> Result<(), CliError> {
+    async fn count_devices(&mut self, request: Json, limit: Option<u32>) -> Result<(), CliError> {
+        let limit = limit.unwrap_or(u32::MAX);
         let answer = self.client.call(STATUS, "ListDevices", request).await?;
         let counts = entries(&answer, "counts");
         let rows =
@@ -160,21 +135,29 @@ impl CommandContext {
 }
 
 /// Optional columns appear only if a listed device uses their feature, because scripts may parse the table.
-fn summary_columns(rows: &[Value], extra_columns: &[Column]) -> Vec<Column> {
-    let has_flag = |field: &str| rows.iter().any(|row| row.get(field) == Some(&Value::Bool(true)));
-    let mut columns = DEVICE_COLUMNS.to_vec();
-    columns.extend(rows.iter().any(|row| is_application(row.text("type"))).then_some(TYPE));
-    columns.extend(has_flag("disabled").then_some(DISABLED));
-    columns.extend(has_flag("via_gateway").then_some(VIA_GATEWAY));
-    if has_flag("silent") || rows.iter().any(|row| row.number("silent_after_s").is_some()) {
-        columns.extend([SILENT, LAST_REPORT, SILENT_AFTER]);
+fn summary_columns(reads_reports: bool) -> Vec<Column> {
+    let is_watched = |row: &Value| has_flag(row, "silent") || row.number("silent_after_s").is_some();
+    let optional = [
+        TYPE.only_if(|row| is_application(row.text("type"))),
+        DISABLED.only_if(|row| has_flag(row, "disabled")),
+        VIA_GATEWAY.only_if(|row| has_flag(row, "via_gateway")),
+        SILENT.only_if(is_watched),
+        if reads_reports { LAST_REPORT } else { LAST_REPORT.only_if(is_watched) },
+        SILENT_AFTER.only_if(is_watched),
+    ];
+    DEVICE_COLUMNS.into_iter().chain(optional).collect()
+}
+
+fn has_flag(row: &Value, field: &str) -> bool {
+    row.get(field) == Some(&Value::Bool(true))
+}
+
+fn summary_row(device: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    let mut row = Value::facts(device, format.spelling())?;
+    if let Some(seconds) = row.number("silent_after_s").filter(|_| format == Format::Text) {
+        row.push_text(SILENT_AFTER.field, &amount::text(seconds, &TIME_UNITS));
     }
-    for extra in extra_columns {
-        if columns.iter().all(|column| column.field != extra.field) {
-            columns.push(*extra);
-        }
-    }
-    columns
+    Ok(row)
 }
 
 /// Whether the `type` in a response is that of a user or service.
@@ -201,7 +184,7 @@ fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::table::narrow;
+    use crate::output::table::{narrow, needed};
 
     /// At 80 columns names were split across lines, and at 60 the table was wider than the terminal.
     #[test]
@@ -210,26 +193,26 @@ mod tests {
             "disabled":true,"via_gateway":true,"silent":true,"last_report_time":"2026-12-23T08:05:01Z"}"#;
         let rows: [Value; 1] = [serde_json::from_str(row).unwrap()];
         for width in 60..140 {
-            let table = narrow(&summary_columns(&rows, &[]), &rows, width);
+            let table = narrow(&needed(&summary_columns(false), &rows), &rows, width);
             assert!(table.lines().all(|line| line.len() <= width), "{table}");
             assert!(table.contains("| are0a1n5hut63eq735v8 | riga-north-pump-000123 |"), "{table}");
             assert!(width < 80 || table.contains("| DISABLED | SILENT |"), "{table}");
         }
     }
 
-    fn optional_headings(row: &str, extra_column: Option<Column>) -> Vec<&'static str> {
+    fn optional_headings(row: &str, reads_reports: bool) -> Vec<&'static str> {
         let row: Value = serde_json::from_str(row).unwrap();
-        let columns = summary_columns(&[row], extra_column.as_slice());
+        let columns = needed(&summary_columns(reads_reports), &[row]);
         columns[DEVICE_COLUMNS.len()..].iter().map(|column| column.heading).collect()
     }
 
     #[test]
     fn report_columns_need_a_threshold_or_a_search_for_reports() {
         let unwatched = r#"{"silent":false,"last_report_time":"2026-12-23T08:05:01Z"}"#;
-        assert!(optional_headings(unwatched, None).is_empty());
-        assert_eq!(optional_headings(unwatched, Some(LAST_REPORT)), ["LAST REPORT"]);
+        assert!(optional_headings(unwatched, false).is_empty());
+        assert_eq!(optional_headings(unwatched, true), ["LAST REPORT"]);
         for row in [r#"{"silent":false,"silent_after_s":7200}"#, r#"{"silent":true}"#] {
-            assert_eq!(optional_headings(row, Some(LAST_REPORT)), ["SILENT", "LAST REPORT", "SILENT AFTER"]);
+            assert_eq!(optional_headings(row, true), ["SILENT", "LAST REPORT", "SILENT AFTER"]);
         }
     }
 }

@@ -5,7 +5,7 @@ use rookery_proto::rookery::admin::v1 as pb;
 use serde_json::json;
 
 use super::CommandContext;
-use super::list::note_more;
+use super::listing::Listing;
 use super::queue::{OFFLINE_COLUMNS, note_unknown_queues};
 use crate::arguments::Format;
 use crate::arguments::cluster::{SessionCommand, SpaceCommand, TrafficMeasure};
@@ -70,7 +70,9 @@ const TARGET_COLUMNS: &[Column] = &[
 impl CommandContext {
     pub async fn session(&mut self, command: &SessionCommand) -> Result<(), CliError> {
         match command {
-            SessionCommand::List { by_backlog: true, limit, .. } => self.backlogs(limit.limit).await,
+            SessionCommand::List { by_backlog: true, limit, .. } => {
+                self.backlogs(limit.limit.unwrap_or(PAGE_MAX)).await
+            }
             SessionCommand::List {
                 space,
                 entity,
@@ -90,7 +92,7 @@ impl CommandContext {
                     "offline": offline,
                 });
                 if let Some(measure) = by_traffic {
-                    return self.busiest_sessions(request, *measure, limit.limit).await;
+                    return self.busiest_sessions(request, *measure, limit.limit.unwrap_or(PAGE_MAX)).await;
                 }
                 let pages = Pages::of_service(SESSIONS, "List", "sessions", request);
                 match offline {
@@ -159,15 +161,12 @@ impl CommandContext {
         Ok(())
     }
 
-    async fn offline_sessions(&mut self, pages: Pages, limit: u32) -> Result<(), CliError> {
-        let (found, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-        let sessions = found.iter().map(typed).collect::<Result<Vec<pb::Session>, _>>()?;
-        note_unknown_queues(sessions);
-        self.print_flattened(OFFLINE_COLUMNS, &found).await?;
-        if more {
-            note_more(limit);
-        }
-        Ok(())
+    async fn offline_sessions(&mut self, pages: Pages, limit: Option<u32>) -> Result<(), CliError> {
+        let pages = pages.inspecting(|page| {
+            note_unknown_queues(typed::<pb::ListSessionsResponse>(page)?.sessions);
+            Ok(())
+        });
+        self.list_flattened(pages, limit, OFFLINE_COLUMNS).await
     }
 
     pub async fn space(&mut self, command: &SpaceCommand) -> Result<(), CliError> {
@@ -214,21 +213,16 @@ impl CommandContext {
         }
     }
 
-    /// Prints up to `limit` entries of a paginated method, including fields with default values.
-    pub(super) async fn print_pages(
+    /// Prints the entries of a paginated method, including fields with default values.
+    async fn print_pages(
         &mut self,
         pages: Pages,
-        limit: u32,
+        limit: Option<u32>,
         columns: &[Column],
-        space_field: &str,
+        space_field: &'static str,
     ) -> Result<(), CliError> {
-        let (messages, more) = pages.take(&mut self.client, limit, PAGE_MAX).await?;
-        let rows = messages.iter().map(|message| Value::facts(message, self.format.spelling()));
-        let rows = rows.collect::<Result<_, _>>()?;
-        self.print_with_folders(columns, rows, space_field).await?;
-        if more {
-            note_more(limit);
-        }
-        Ok(())
+        let spelling = self.format.spelling();
+        let listing = Listing::new(self.format, columns, limit).with_folders(space_field);
+        listing.print(self, pages, |message| Value::facts(message, spelling)).await
     }
 }

@@ -6,11 +6,13 @@
 //!
 //! Reading order: [`value`] represents a response as a tree, which [`table`], [`yaml`] and [`json`] print. [`terminal`]
 //! detects the terminal size, [`settings`] formats durations and sizes, and [`document`] parses twins.
-//! `progress` shows how far a long command has come, and `extent` how much a change affects.
+//! `parts` renders long lists. `progress` shows how far a long command has come, and `extent` how much a change
+//! affects.
 
 pub mod document;
 pub(crate) mod extent;
 pub mod json;
+pub(crate) mod parts;
 pub(crate) mod progress;
 pub mod settings;
 pub mod table;

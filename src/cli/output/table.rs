@@ -17,12 +17,14 @@ pub struct Column {
     place: u8,
     /// See [`Self::whole`].
     is_whole: bool,
+    /// See [`Self::only_if`].
+    is_needed_by: Option<fn(&Value) -> bool>,
 }
 
 impl Column {
     /// A column that a terminal always shows.
     pub const fn new(heading: &'static str, field: &'static str) -> Self {
-        Self { heading, field, place: 0, is_whole: false }
+        Self { heading, field, place: 0, is_whole: false, is_needed_by: None }
     }
 
     /// On a terminal, columns with a higher `place` come later, and are left out first if there is no room.
@@ -35,6 +37,12 @@ impl Column {
     #[must_use]
     pub const fn whole(self) -> Self {
         Self { is_whole: true, ..self }
+    }
+
+    /// Lets [`needed`] omit this column unless a row needs it.
+    #[must_use]
+    pub const fn only_if(self, is_needed_by: fn(&Value) -> bool) -> Self {
+        Self { is_needed_by: Some(is_needed_by), ..self }
     }
 
     fn is_time(&self) -> bool {
@@ -94,12 +102,33 @@ pub fn shown(columns: &[Column], rows: &[Value]) -> String {
     }
 }
 
+/// The columns without the optional ones that no row needs.
+pub fn needed(columns: &[Column], rows: &[Value]) -> Vec<Column> {
+    columns.iter().copied().filter(|it| it.is_needed_by.is_none_or(|needs| rows.iter().any(needs))).collect()
+}
+
+/// A table for a pipe that is rendered in parts. It has one header, and a column widens when a later cell needs that.
+#[derive(Default)]
+pub(super) struct GrowingTable {
+    /// Empty before the first part.
+    widths: Vec<usize>,
+}
+
+impl GrowingTable {
+    pub(super) fn part(&mut self, columns: &[Column], rows: &[Value], is_last: bool) -> String {
+        let headings: Vec<String> = columns.iter().map(|column| column.heading.to_owned()).collect();
+        let cells = cells(columns, rows);
+        let earlier = std::mem::replace(&mut self.widths, widths(&headings, &cells));
+        self.widths.iter_mut().zip(&earlier).for_each(|(width, earlier)| *width = (*width).max(*earlier));
+        let mut out = if earlier.is_empty() { header(&headings, &self.widths) } else { String::new() };
+        draw_rows(&mut out, &cells, &self.widths);
+        if is_last { out + &rule(&self.widths) } else { out }
+    }
+}
+
 /// Renders all columns without wrapping.
 pub fn to_table(columns: &[Column], rows: &[Value]) -> String {
-    let headings: Vec<String> = columns.iter().map(|column| column.heading.to_owned()).collect();
-    let cells = cells(columns, rows);
-    let widths = widths(&headings, &cells);
-    draw(&headings, &cells, &widths)
+    GrowingTable::default().part(columns, rows, true)
 }
 
 /// Renders a table for a terminal: orders columns by `place`, drops empty and overflowing ones, and wraps long text.
@@ -155,14 +184,22 @@ fn widths(headings: &[String], cells: &[Vec<String>]) -> Vec<usize> {
 }
 
 fn draw(headings: &[String], cells: &[Vec<String>], widths: &[usize]) -> String {
-    let rule: String = widths.iter().map(|width| format!("+{}", "-".repeat(width + 2))).collect();
-    let rule = format!("{rule}+\n");
-    let mut out = rule.clone();
-    for (heading, width) in headings.iter().zip(widths) {
-        out.push_str(&format!("| {heading:^width$} "));
-    }
-    out.push_str("|\n");
-    out.push_str(&rule);
+    let mut out = header(headings, widths);
+    draw_rows(&mut out, cells, widths);
+    out + &rule(widths)
+}
+
+fn rule(widths: &[usize]) -> String {
+    widths.iter().map(|width| format!("+{}", "-".repeat(width + 2))).collect::<String>() + "+\n"
+}
+
+fn header(headings: &[String], widths: &[usize]) -> String {
+    let line: String =
+        headings.iter().zip(widths).map(|(heading, width)| format!("| {heading:^width$} ")).collect();
+    format!("{0}{line}|\n{0}", rule(widths))
+}
+
+fn draw_rows(out: &mut String, cells: &[Vec<String>], widths: &[usize]) {
     for row in cells {
         let row: Vec<_> =
             row.iter().zip(widths).map(|(text, width)| terminal::broken(text, *width)).collect();
@@ -175,8 +212,6 @@ fn draw(headings: &[String], cells: &[Vec<String>], widths: &[usize]) -> String 
             out.push_str("|\n");
         }
     }
-    out.push_str(&rule);
-    out
 }
 
 fn cell(row: &Value, column: &Column) -> String {
