@@ -36,6 +36,9 @@ impl NodeOutputReports {
     }
 }
 
+const RESTORED: &str =
+    "is paused after a restore; once the original cluster has stopped, run `rookery output resume --all`";
+
 /// The backlogs and node reports for a set of outputs.
 pub struct OutputStatuses {
     backlogs: OutputBacklogs,
@@ -75,6 +78,7 @@ impl OutputStatuses {
         let is_behind = oldest_age_s >= BEHIND_S && !output.is_paused;
         let has_dropped = backlog.last_dropped_at.is_some_and(|at| age_s(at) < DROPPED_LATELY_S);
         let complaints = [
+            output.is_paused_by_restore.then(|| RESTORED.to_owned()),
             is_behind.then(|| format!("is {} minutes behind", oldest_age_s / 60)),
             (backlog.dead > 0).then(|| {
                 format!("has {} dead letter{}", backlog.dead, if backlog.dead == 1 { "" } else { "s" })
@@ -84,6 +88,7 @@ impl OutputStatuses {
         let (totals, dead_letter_totals) = backlog.totals().unzip();
         pb::OutputStatus {
             state: state.to_owned(),
+            pause_reason: if output.is_paused_by_restore { "restored" } else { "" }.to_owned(),
             waiting: backlog.waiting,
             waiting_bytes: backlog.bytes,
             oldest_age_s,

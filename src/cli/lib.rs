@@ -16,7 +16,7 @@
 //! authenticators. [`generated_certificate`] creates client certificates. [`registry_settings`] lists the settings
 //! that only registries have. [`new_file`] creates files atomically, and [`empty_selectors`] rejects empty flags.
 //!
-//! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes.
+//! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes; 4 a backup lacks its queues.
 
 pub mod arguments;
 mod certificate;
@@ -346,6 +346,9 @@ pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, F
             }
             match &cli.command {
                 CliCommand::Apply(arguments) => session(cli, formats)?.apply(arguments).await,
+                CliCommand::Backup(BackupCommand::Create(arguments)) => {
+                    session(cli, formats)?.create_backup(arguments).await
+                }
                 _ => perform(cli, formats).await.map(|()| ExitCode::SUCCESS),
             }
         };
@@ -355,10 +358,11 @@ pub fn run(cli: &Cli, formats: Formats) -> LocalBoxFuture<'_, Result<ExitCode, F
 
 async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
     match &cli.command {
-        CliCommand::Serve(_) | CliCommand::Demo(_) | CliCommand::Doctor(_) | CliCommand::Apply(_) => Ok(()),
-        CliCommand::Backup(BackupCommand::Create(arguments)) => {
-            session(cli, formats)?.create_backup(arguments).await
-        }
+        CliCommand::Serve(_)
+        | CliCommand::Demo(_)
+        | CliCommand::Doctor(_)
+        | CliCommand::Apply(_)
+        | CliCommand::Backup(BackupCommand::Create(_)) => Ok(()),
         CliCommand::Export(arguments) => session(cli, formats)?.export_fleet(arguments).await,
         CliCommand::Ready(arguments) => ready::run(arguments).await,
         CliCommand::Import(command) => import::run(command, &cli.client),

@@ -7,7 +7,7 @@
 //! The `age` format uses the same construction, but its crate has over a hundred dependencies, for key types and
 //! translations that are not needed here.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -83,6 +83,63 @@ pub fn unseal(secret: &[u8], sealed: &mut impl Read, plain: &mut impl Write) -> 
     }
 }
 
+/// Reads parts of an encrypted file, and decrypts only the chunks that contain them.
+pub struct SealedReader<R> {
+    sealed: R,
+    chunks: Chunks,
+    chunk_count: u64,
+    plain_bytes: u64,
+    position: u64,
+}
+
+impl<R: Read + Seek> SealedReader<R> {
+    const START: u64 = (MAGIC.len() + SALT_BYTES) as u64;
+    const STRIDE: u64 = (CHUNK_BYTES + TAG_BYTES) as u64;
+
+    /// A wrong secret shows only when reading.
+    ///
+    /// # Errors
+    /// If reading the salt fails.
+    pub fn new(secret: &[u8], mut sealed: R) -> io::Result<Self> {
+        let body_bytes = sealed.seek(SeekFrom::End(0))?.saturating_sub(Self::START);
+        sealed.seek(SeekFrom::Start(MAGIC.len() as u64))?;
+        let chunks = Chunks::new(secret, &read_chunk(&mut sealed, SALT_BYTES)?);
+        let chunk_count = body_bytes.div_ceil(Self::STRIDE);
+        let plain_bytes = body_bytes.saturating_sub(chunk_count * TAG_BYTES as u64);
+        Ok(Self { sealed, chunks, chunk_count, plain_bytes, position: 0 })
+    }
+}
+
+impl<R: Read + Seek> Read for SealedReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.position >= self.plain_bytes {
+            return Ok(0);
+        }
+        let (index, offset) = (self.position / CHUNK_BYTES as u64, self.position % CHUNK_BYTES as u64);
+        self.sealed.seek(SeekFrom::Start(Self::START + index * Self::STRIDE))?;
+        let mut chunk = read_chunk(&mut self.sealed, CHUNK_BYTES + TAG_BYTES)?;
+        self.chunks.next = index;
+        let (nonce, bound) = self.chunks.next(index + 1 == self.chunk_count);
+        let opened = self.chunks.key.open_in_place(nonce, bound, &mut chunk);
+        let opened = opened.map_err(|_| io::Error::other(UnsealError::Refused))?;
+        let count = opened.get(offset as usize..).unwrap_or_default().read(buffer)?;
+        self.position += count as u64;
+        Ok(count)
+    }
+}
+
+impl<R> Seek for SealedReader<R> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::End(distance) => self.plain_bytes.checked_add_signed(distance),
+            SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
+    }
+}
+
 /// The key of one file, and the number of the next chunk.
 struct Chunks {
     key: LessSafeKey,
@@ -117,6 +174,21 @@ fn read_chunk(input: &mut impl Read, bytes: usize) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_end_of_a_file_can_be_read_alone() {
+        for length in [8, CHUNK_BYTES, CHUNK_BYTES + 3, 2 * CHUNK_BYTES + 8] {
+            let (plain, mut file): (Vec<u8>, _) = ((0..251).cycle().take(length).collect(), Vec::new());
+            seal(b"secret", &mut &plain[..], &mut file).unwrap();
+            let end = |secret: &[u8], file: &[u8]| {
+                let (mut reader, mut end) =
+                    (SealedReader::new(secret, io::Cursor::new(file)).ok()?, Vec::new());
+                reader.seek(SeekFrom::End(-8)).and_then(|_| reader.read_to_end(&mut end)).ok().map(|_| end)
+            };
+            assert_eq!(end(b"secret", &file).unwrap(), plain[length - 8..]);
+            assert_eq!((end(b"other", &file), end(b"secret", &file[..file.len() - 1])), (None, None));
+        }
+    }
 
     fn sealed(plain: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::new();

@@ -129,6 +129,7 @@ pub(crate) async fn plan(
         intake: definition.intake,
         limits: definition.queue,
         is_paused: before.is_some_and(|it| it.is_paused),
+        is_paused_by_restore: false,
         is_trusted,
         definition: keys.to_string().into(),
         secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),

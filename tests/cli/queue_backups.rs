@@ -4,12 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use rookery_harness::client::Client;
+use rookery_harness::cluster::disk::SmallDisk;
 use rookery_harness::janitor;
 use rookery_harness::node::Node;
 use rookery_harness::packet::Connect;
 use rookery_harness::runtime::run as block_on;
 
-use crate::operators::json;
+use crate::operators::{call, json};
 use crate::{bare, binary, failed, id, text};
 
 const PASSWORD: &str = "Passw0rdForBroker";
@@ -43,18 +44,23 @@ fn restored(old: &Node, file: &Path) -> Node {
 /// A node with sleeping subscribers and their messages, and the login of their broker.
 async fn node_with_backlog() -> (Node, String) {
     let node = Node::start(binary());
-    let login = id(&json(&node, &["broker", "create", "plant", "--password", PASSWORD]));
-    for (client_id, filter, qos) in SUBSCRIBERS {
-        let mut client = connect(&node, &login, client_id).await;
-        assert_eq!(client.subscribe(&[(filter, qos)]).await, [qos]);
-        client.disconnect().await;
-    }
-    publish(&node, &login, 0..MESSAGES).await;
+    let login = leave_backlog(&node).await;
     (node, login)
 }
 
+async fn leave_backlog(node: &Node) -> String {
+    let login = id(&json(node, &["broker", "create", "plant", "--password", PASSWORD]));
+    for (client_id, filter, qos) in SUBSCRIBERS {
+        let mut client = connect(node, &login, client_id).await;
+        assert_eq!(client.subscribe(&[(filter, qos)]).await, [qos]);
+        client.disconnect().await;
+    }
+    publish(node, &login, 0..MESSAGES).await;
+    login
+}
+
 fn back_up(node: &Node, file: &Path) -> serde_json::Value {
-    json(node, &["backup", "create", "--queues", &file.display().to_string()])
+    json(node, &["backup", "create", &file.display().to_string()])
 }
 
 #[test]
@@ -105,4 +111,22 @@ fn a_backup_whose_queues_are_changed_or_cut_off_is_refused() {
         let said = failed(&output.expect("it starts"));
         assert!(said.contains("does not match") && !data.exists(), "{said}");
     }
+}
+
+/// Queues must not fill the disk of a node, and the catalog must be saved all the same.
+#[test]
+fn queues_that_do_not_fit_are_left_out_and_the_last_complete_backup_stays() {
+    let Some(disk) = SmallDisk::mount(2) else { return };
+    let node = Node::start(binary());
+    let complete = disk.path().join("rookery-20010101T000000Z.backup");
+    back_up(&node, &complete);
+    block_on(leave_backlog(&node));
+    let directory = disk.path().display().to_string();
+    let output = call(&node, &["backup", "create", "--directory", &directory, "--keep", "1", "-o", "json"]);
+    let said = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(4), "{said}");
+    assert!(said.contains("everything but the sessions and queues") && complete.exists(), "{said}");
+    let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it prints JSON");
+    assert!(made["brokers"] == 1 && made.get("sessions").is_none(), "{made}");
+    assert_eq!(fs::read_dir(disk.path()).expect("it is there").count(), 2);
 }

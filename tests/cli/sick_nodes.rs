@@ -233,7 +233,7 @@ fn a_restore_restarts_the_expiry_of_sessions_but_not_the_age_of_messages() {
 
     let data = janitor::new_directory("restored-");
     let output = bare(&["backup", "restore"]).arg(&file).arg("--to").arg(&data).output().expect("it starts");
-    assert!(text(&output.stderr).contains("age limit are dropped"), "{}", text(&output.stderr));
+    assert!(output.status.success(), "{}", text(&output.stderr));
     let node = Node::start_in(binary(), &data, &[]);
     let dropped = || ops::metric(&node, "rookery_queue_dropped_total{reason=\"age\"}");
     block_on(until("the old messages are dropped", || dropped() == Some(SESSIONS as f64)));

@@ -54,7 +54,7 @@ class Fleet(Plant):
         old.stop()
         time.sleep(age_s)
         self.node = Node(self.stage, "restored", settings=settings)
-        old.run("backup", "restore", backup, "--to", self.node.data)
+        old.run("backup", "restore", backup, "--to", self.node.data, "--pause-outputs=false")
         self.api = Api(self.node.up())
 
     def caller(self, **rights):

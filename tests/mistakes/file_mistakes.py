@@ -58,17 +58,20 @@ def create_backup(node, empty, directory):
         empty.run("backup", "create", own, *key)
         damaged.write_bytes(own.read_bytes()[:-1])
         nightly = "backup", "create", "--directory", series, "--keep", "1", *key
-        assert "another cluster" in empty.run(*nightly)
+        empty.run(*nightly)
         *old, new = sorted(series.iterdir())
-        same(old, [useful, damaged])
-        restored = node.run("backup", "restore", series, "--to", directory / f"{name}-data", *key)
-        assert "warning: the newest backup is empty" in restored, restored
+        # Only its header is read, so a truncated backup counts as the cluster's own unless it is encrypted.
+        same(old, [useful, damaged] if key else [useful])
+        error = node.run("backup", "restore", series, "--to", directory / f"{name}-data", *key, code=1)
+        assert all(it in error for it in ("several clusters", useful.name, new.name)), error
 
-        # A backup with data rotates all others out. If the clock was wrong, the new backup is still kept.
-        shutil.copy(new.rename(own), future)
+        # If the clock was wrong, the new backup is still kept.
+        damaged.unlink(missing_ok=True)
+        new.rename(own)
+        shutil.copy(useful, future)
         assert "check the clock" in node.run(*nightly)
-        new, last = sorted(series.iterdir())
-        assert damaged < new < last == future
+        first, new, last = sorted(series.iterdir())
+        assert own == first < new < last == future
 
 
 def verify_backup(node, _empty, directory):

@@ -42,8 +42,10 @@ cases!(members {
     replacement_quotas
 });
 
+cases!(lists { complete, bounded_memory });
+
 cases!(random_operators { short, long });
 
 cases!(mounts { without_a_cache, with_a_cache });
 
-cases!(restores { paused_outputs, replaced_admin_tokens });
+cases!(restores { paused_outputs, queues, lineage, replaced_admin_tokens });

@@ -173,7 +173,7 @@ impl Stored {
         let directory = janitor::new_directory("restored-").join("data");
         let mut restore = self.command();
         restore
-            .args(["backup", "restore"])
+            .args(["backup", "restore", "--pause-outputs=false"])
             .arg(file(self.release, "sealed.backup"))
             .arg("--to")
             .arg(&directory);

@@ -82,7 +82,11 @@ fn a_backup_has_the_setting_and_neither_sessions_nor_wills() {
         pump.publish("news", b"waits").await;
 
         let mut command = Command::new(binary());
-        command.args(["backup", "create"]).arg(&backup).arg("--data-dir").arg(node.data_directory());
+        command
+            .args(["backup", "create", "--queues=false"])
+            .arg(&backup)
+            .arg("--data-dir")
+            .arg(node.data_directory());
         script::finish(command.arg("--endpoint").arg(node.address("api").to_string()), "");
         (broker, sleeper)
     });
@@ -120,7 +124,7 @@ fn unpack(release: &str, archive: &str) -> PathBuf {
 fn restore(backup: &Path, key: Option<&Path>) -> Node {
     let directory = janitor::new_directory("restored-").join("data");
     let mut command = Command::new(binary());
-    command.args(["backup", "restore"]).arg(backup).arg("--to").arg(&directory);
+    command.args(["backup", "restore", "--pause-outputs=false"]).arg(backup).arg("--to").arg(&directory);
     if let Some(key) = key {
         command.arg("--key-file").arg(key);
     }

@@ -56,11 +56,16 @@ pub fn read(
 }
 
 /// Restores the partitions listed in `replicas` into a storage directory, under the given replica IDs. The node then
-/// treats them as survivors of a lost cluster.
+/// treats them as survivors of a lost cluster. Only the records whose key `keeps` accepts are restored.
 ///
 /// # Errors
 /// If a write or [`read`] fails.
-pub fn restore(storage: &Path, source: &mut dyn BufRead, replicas: &BTreeMap<u32, u64>) -> io::Result<()> {
+pub fn restore(
+    storage: &Path,
+    source: &mut dyn BufRead,
+    replicas: &BTreeMap<u32, u64>,
+    keeps: impl Fn(&[u8]) -> bool,
+) -> io::Result<()> {
     let (_, tree) = system::open_files(storage)?;
     let mut prefix = 0;
     let mut is_open = false;
@@ -76,7 +81,8 @@ pub fn restore(storage: &Path, source: &mut dyn BufRead, replicas: &BTreeMap<u32
         let record = piece.is_last.then(|| survivor::first_record(replica, prefix));
         more.extend(record.map(|record| records::replica_record(REPLICA, replica, Some(&record))));
         unflushed += piece.encoded_len();
-        let writes = piece.records.into_iter().map(|it| (it.key.to_vec(), Some(it.value))).collect();
+        let kept = piece.records.into_iter().filter(|it| keeps(&it.key));
+        let writes = kept.map(|it| (it.key.to_vec(), Some(it.value))).collect();
         MachineRecords::new(tree.clone(), prefix).change(RecordChanges { writes, garbage: Vec::new() }, more);
         if unflushed >= UNFLUSHED_BYTES_MAX.get() {
             unflushed = 0;

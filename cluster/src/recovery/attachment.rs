@@ -9,11 +9,13 @@
 //! | 8 | magic `RKMORE\r\n` |
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
+
+use crate::storage::files::read_array;
 
 const MAGIC: &[u8; 8] = b"RKMORE\r\n";
 const TRAILER_BYTES: usize = 48;
@@ -37,6 +39,12 @@ impl AttachmentWriter {
     pub fn trailer(self) -> Bytes {
         [&self.bytes.to_le_bytes()[..], &self.sha.finalize(), MAGIC].concat().into()
     }
+}
+
+/// Whether a backup ends with an attachment.
+pub(super) fn is_in(backup: &mut (impl Read + Seek)) -> io::Result<bool> {
+    backup.seek(SeekFrom::End(-(MAGIC.len() as i64)))?;
+    Ok(&read_array::<8>(backup)? == MAGIC)
 }
 
 /// An attachment whose checksum was verified.

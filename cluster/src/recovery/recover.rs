@@ -26,11 +26,12 @@ use crate::interface::error::ClusterStartError;
 use crate::interface::replica::SnapshotView;
 use crate::pki::{PeerCredentials, PeerIdentity};
 use crate::recovery::damage::{self, CatalogLoss};
+use crate::recovery::lineage::HistoryPoint;
 use crate::storage::credentials;
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent, write_atomically};
 use crate::storage::identity::{DataDir, NodeIdentity, new_cluster_id, recovery_plan_path};
-use crate::storage::join_request::{self, new_request_id};
+use crate::storage::join_request;
 use crate::storage::log_store::OfflineLog;
 use crate::storage::ownership::FileOwner;
 use crate::storage::snapshot::format::Verified;
@@ -204,8 +205,9 @@ impl Plan {
             return Err(ClusterStartError::NothingToRecover { path: data_dir.to_owned() });
         };
         let (mut nodes, mut skipped_requests) = (known.nodes.clone(), Vec::new());
+        let predecessor = HistoryPoint { cluster_id: former.cluster_id.clone(), log_index: last_log_index };
         let (request_id, node_id) = loop {
-            let request_id = new_request_id();
+            let request_id = predecessor.successor_request_id();
             nodes.apply(last_log_index + 1, &admit(&request_id, ""));
             let node_id = nodes.admitted(&request_id).expect("it was admitted one line before");
             if node_id > former.node_id {

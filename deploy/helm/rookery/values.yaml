@@ -199,8 +199,8 @@ backup:
   schedule: "15 3 * * *"
   # How many backups to keep.
   keep: 7
-  # Include persistent sessions, shared subscriptions and queued messages. A backup is then as large as the backlog.
-  queues: false
+  # Include persistent sessions, shared subscriptions and queued messages. Each backup is as large as the backlog.
+  queues: true
   size: 20Gi
   storageClass: ""
   # Use an existing PersistentVolumeClaim. size and storageClass are then ignored.

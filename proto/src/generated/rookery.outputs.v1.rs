@@ -464,6 +464,9 @@ pub struct OutputStatus {
     /// `ok`, `retrying` or `paused`.
     #[prost(string, tag = "1")]
     pub state: ::prost::alloc::string::String,
+    /// `restored` if restoring a backup has paused the output. Otherwise empty.
+    #[prost(string, tag = "330")]
+    pub pause_reason: ::prost::alloc::string::String,
     /// Queued messages, including in-flight batches.
     #[prost(uint64, tag = "2")]
     pub waiting: u64,

@@ -1894,6 +1894,9 @@ pub struct Output {
     pub age_max_s: u32,
     #[prost(bool, tag = "11")]
     pub is_paused: bool,
+    /// Whether a restore has paused the output. Only in snapshots, from format 11 on.
+    #[prost(bool, tag = "330")]
+    pub is_paused_by_restore: bool,
     #[prost(bool, tag = "12")]
     pub is_trusted: bool,
     /// Whether an expression reads `client_id`. From format 4 on.

@@ -2,16 +2,18 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 
 /// Back up and restore a cluster
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
-    /// Back up the running cluster: resources, credentials, tokens and stored messages. Requires an admin token
+    /// Back up the running cluster: resources, credentials, tokens, sessions and messages. Requires an admin token
     #[command(after_help = "\
 The backup is consistent at one log index, and is verified before the file gets its final name.
 It contains stored messages and hashes of passwords and tokens, so only its owner can read it.
-With --key-file it is encrypted (ChaCha20-Poly1305), and leaves no plaintext file if interrupted.")]
+With --key-file it is encrypted (ChaCha20-Poly1305), and leaves no plaintext file if interrupted.
+If the queues cannot be read, or would leave less than a fifth of the disk free, the file has
+everything else, and the exit code is 4.")]
     Create(CreateArguments),
     /// Verify every record of a backup and summarize the contents
     Verify(VerifyArguments),
@@ -33,12 +35,12 @@ pub struct CreateArguments {
     /// Write `rookery-YYYYMMDDThhmmssZ.backup` in this directory; useful for scheduled backups
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub directory: Option<PathBuf>,
-    /// After a successful backup, keep only the newest N timestamped backups in the directory. After a backup
-    /// with no registry or broker, only backups of the same cluster are deleted
+    /// Keep only the newest N timestamped backups of this cluster and of those that it was restored from
     #[arg(long, value_name = "N", requires = "directory", value_parser = clap::value_parser!(u16).range(1..))]
     pub keep: Option<u16>,
     /// Include persistent sessions, shared subscriptions and their queued messages
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value = "true", default_missing_value = "true")]
     pub queues: bool,
     /// Encryption.
     #[command(flatten)]
@@ -67,7 +69,7 @@ pub struct KeyArguments {
 /// Arguments of `backup restore`.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArguments {
-    /// Backup file, or a directory written by `create --directory` to use its newest backup
+    /// Backup file, or a directory of one cluster's scheduled backups to use the newest
     pub file: PathBuf,
     /// The node's data directory; must not contain node data yet
     #[arg(long, value_name = "DIR")]
@@ -75,12 +77,17 @@ pub struct RestoreArguments {
     /// Move existing node data to `raft.replaced-YYYYMMDDThhmmssZ` in the same directory
     #[arg(long)]
     pub replace: bool,
-    /// Pause all outputs. Use this while the original cluster is running, as in a restore drill
+    /// Pause the outputs that connect to another system, until `rookery output resume --all`
     ///
-    /// Otherwise the bridges of the copy take over the remote sessions of the original, and consume its messages.
-    /// Paused outputs still queue messages. Start each one with `rookery output resume`.
-    #[arg(long)]
+    /// Otherwise, while the original cluster is running, the copy's bridges take over its remote sessions and consume
+    /// its messages. Paused outputs still queue messages.
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value = "true", default_missing_value = "true")]
     pub pause_outputs: bool,
+    /// Redeliver the queued messages. With `=false`, they and the dead letters are discarded, but sessions are kept
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_value = "true", default_missing_value = "true")]
+    pub queues: bool,
     /// Encryption.
     #[command(flatten)]
     pub key: KeyArguments,

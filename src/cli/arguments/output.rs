@@ -34,7 +34,16 @@ pub enum OutputCommand {
     /// Pause delivery; messages are still queued
     Pause(NamedOutput),
     /// Resume delivery
-    Resume(NamedOutput),
+    Resume {
+        /// Output name
+        #[arg(required_unless_present = "all")]
+        name: Option<String>,
+        #[command(flatten)]
+        owner: OutputOwner,
+        /// Resume all outputs that `backup restore` has paused; in a selected folder, only those of that folder
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
+    },
     /// Move the currently failing batches to the dead letters
     Skip(NamedOutput),
     #[command(subcommand)]

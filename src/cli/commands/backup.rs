@@ -3,17 +3,23 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
+use std::process::ExitCode;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
-use rookery_engine::store::backup::{self, BackupContent, BackupError, BackupSource, RestoreOptions};
+use rookery_engine::store::backup::{
+    self, BackupContent, BackupError, BackupOrigin, BackupSource, RestoreOptions, RestoredContent,
+};
 use rookery_engine::store::{FileOwner, Formats, PacedWriter, Recovered, STORAGE_DIRECTORY};
+use rookery_proto::rookery::admin::v1::Usage;
 use serde_json::json;
 use zeroize::Zeroizing;
 
+use super::backup_room::BackupRoom;
+use super::usage::USAGE;
 use super::{CommandContext, series};
 use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
@@ -23,7 +29,7 @@ use crate::new_file::{NewFile, PRIVATE_MODE, can_read_back};
 use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object};
-use crate::sealed;
+use crate::sealed::{self, SealedReader};
 
 /// A shorter secret can be guessed.
 const SECRET_BYTES_MIN: usize = 32;
@@ -32,70 +38,75 @@ const MIB: usize = 1 << 20;
 
 const BACKUP: &str = "rookery.admin.v1.BackupService";
 
+/// The exit code if a backup was written without the queues that it should have. Repeating it at once will not help.
+const WITHOUT_QUEUES: u8 = 4;
+
 /// The content of `--key-file`.
 type KeySecret = Zeroizing<Vec<u8>>;
 
 impl CommandContext {
     /// Writes a backup to the given file, or to a timestamped file in `--directory`.
-    pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<(), CliError> {
+    pub async fn create_backup(&mut self, arguments: &CreateArguments) -> Result<ExitCode, CliError> {
         let CreateArguments { file, directory, keep, .. } = arguments;
         // Read only once, because the key file may be a pipe.
         let secret = secret(&arguments.key)?;
         let secret = secret.as_ref();
-        match (file, directory) {
-            (Some(file), _) => self.create_backup_file(file, arguments, secret).await.map(drop),
-            (None, Some(directory)) => {
-                let file = series::next_file(directory, clock::now());
-                let content = self.create_backup_file(&file, arguments, secret).await?;
-                note(&format!("the backup is {}", file.display()));
-                let Some(keep) = *keep else { return Ok(()) };
-                series::remove_oldest(directory, keep.into(), |old| match old == file {
-                    true => Some("this is the new backup, but others have later timestamps; check the clock"),
-                    false => self.reason_to_keep(old, &content, secret),
-                })
-            }
-            (None, None) => Ok(()),
-        }
-    }
-
-    /// A node that has lost its data founds an empty cluster, whose backups must not displace the useful ones.
-    fn reason_to_keep(
-        &self,
-        old: &Path,
-        new: &BackupContent,
-        secret: Option<&KeySecret>,
-    ) -> Option<&'static str> {
-        if new.registries + new.brokers > 0 {
-            return None;
-        }
-        let file = open_plaintext(old, secret, parent_of(old)).ok().or_else(|| File::open(old).ok());
-        let content = file.and_then(|file| {
-            backup::verify_as_stream(BackupSource { file: &file, path: old }, self.formats).ok()
-        });
-        match content {
-            Some(content) if content.facts.cluster_id == new.facts.cluster_id => None,
-            Some(_) => Some("the new backup is empty, and this backup is of another cluster"),
-            None => Some("the new backup is empty, and this backup's cluster ID cannot be read"),
-        }
-    }
-
-    /// Downloads a backup, which gets its name once it is verified.
-    async fn create_backup_file(
-        &mut self,
-        file: &Path,
-        arguments: &CreateArguments,
-        secret: Option<&KeySecret>,
-    ) -> Result<BackupContent, CliError> {
+        let scheduled = directory.as_ref().map(|directory| series::next_file(directory, clock::now()));
+        let Some(file) = file.as_ref().or(scheduled.as_ref()) else { return Ok(ExitCode::SUCCESS) };
         if file.exists() {
             let rule = "must name a file that does not exist".to_owned();
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
+        let mut has_begun = false;
+        let omission = match self.create_backup_file(file, arguments.queues, secret, &mut has_begun).await {
+            Ok(()) => None,
+            // The catalog is worth more than the queues, so it is saved whatever has stopped them.
+            Err(reason) if arguments.queues && has_begun && !file.exists() => {
+                self.create_backup_file(file, false, secret, &mut has_begun).await?;
+                Some(reason)
+            }
+            Err(error) => return Err(error),
+        };
+        if let Some(directory) = directory {
+            note(&format!("the backup is {}", file.display()));
+            if let Some(keep) = *keep {
+                series::remove_oldest((directory, file), keep.into(), omission.is_some(), |it| {
+                    origin(it, secret)
+                })?;
+            }
+        }
+        let Some(reason) = omission else { return Ok(ExitCode::SUCCESS) };
+        note(&format!(
+            "error: the backup has everything but the sessions and queues: {reason}\n\
+             hint: to omit them on purpose, pass --queues=false"
+        ));
+        Ok(ExitCode::from(WITHOUT_QUEUES))
+    }
+
+    /// Downloads a backup, which gets its name once it is verified. Sets `has_begun` from the point on at which the
+    /// queues can be the cause of an error.
+    async fn create_backup_file(
+        &mut self,
+        file: &Path,
+        with_queues: bool,
+        secret: Option<&KeySecret>,
+        has_begun: &mut bool,
+    ) -> Result<(), CliError> {
         let target = NewFile::create(file, PRIVATE_MODE).map_err(using(file))?;
         let directory = parent_of(file);
         let needs_scratch = secret.is_some() || !can_read_back(directory).map_err(using(file))?;
         let scratch = needs_scratch.then(|| scratch_file(directory)).transpose()?;
         let plaintext = scratch.as_ref().unwrap_or(target.file());
-        let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": arguments.queues })).await?;
+        let room =
+            BackupRoom::measure(plaintext, scratch.as_ref().map(|_| target.file())).map_err(using(file))?;
+        if with_queues {
+            // Without an estimate, the checks during the download still protect the disk.
+            let usage = self.client.call_once::<Usage>(USAGE, "Get").await.unwrap_or_default();
+            let queue_bytes = usage.used.and_then(|used| used.queue_bytes).unwrap_or(0);
+            room.admit(queue_bytes).inspect_err(|_| *has_begun = true)?;
+        }
+        let mut chunks = self.client.watch(BACKUP, "Create", json!({ "queues": with_queues })).await?;
+        *has_begun = true;
         let (progress, mut bytes) = (ProgressLine::new(), 0);
         // Syncs in pieces, because a node's log may be on the same disk.
         let mut writer = PacedWriter::new(plaintext);
@@ -105,6 +116,9 @@ impl CommandContext {
             let before = bytes / MIB;
             bytes += data.len();
             if bytes / MIB > before {
+                if with_queues {
+                    room.check(bytes as u64)?;
+                }
                 progress.set(&format!("{} MiB received", grouped(bytes / MIB)));
             }
         }
@@ -113,7 +127,7 @@ impl CommandContext {
         }
         let content = backup::verify_as_stream(BackupSource { file: plaintext, path: file }, self.formats);
         let content = content.map_err(|error| CliError::NotDone(error.to_string()))?;
-        if arguments.queues && content.queues.is_none() {
+        if with_queues && content.queues.is_none() {
             return Err(CliError::NotDone("the backup lacks the queues".to_owned()));
         }
         if let Some(scratch) = &scratch {
@@ -126,8 +140,7 @@ impl CommandContext {
             owner.and_then(|owner| owner.take(file)).map_err(using(file))?;
         }
         progress.clear();
-        print(self.format, &content)?;
-        Ok(content)
+        print(self.format, &content)
     }
 }
 
@@ -173,10 +186,6 @@ pub fn restore(arguments: &RestoreArguments, formats: Formats) -> Result<(), Cli
     note(
         "start a node with this data directory, then the other nodes with empty data directories and --join",
     );
-    note(
-        "if the backup has queues: sessions that have expired since are kept, but messages older than their queue's \
-         age limit are dropped at the first start",
-    );
     Ok(())
 }
 
@@ -186,14 +195,19 @@ fn restore_into(
     formats: Formats,
 ) -> Result<Recovered, CliError> {
     let RestoreArguments { file, to, key, .. } = arguments;
-    let newest = file.is_dir().then(|| series::newest(file)).transpose()?;
+    let secret = secret(key)?;
+    let newest = file.is_dir().then(|| series::newest(file, |it| origin(it, secret.as_ref()))).transpose()?;
     let file = newest.as_ref().unwrap_or(file);
     if newest.is_some() {
         note(&format!("the newest backup is {}", file.display()));
     }
-    let plaintext = open_plaintext(file, secret(key)?.as_ref(), to)?;
+    let plaintext = open_plaintext(file, secret.as_ref(), to)?;
     let source = BackupSource { file: &plaintext, path: file };
-    let options = RestoreOptions { aside, pauses_outputs: arguments.pause_outputs };
+    let options = RestoreOptions {
+        aside,
+        pauses_outputs: arguments.pause_outputs,
+        discards_messages: !arguments.queues,
+    };
     let (restored, content) = backup::restore(source, to, options, formats).map_err(|error| {
         let way_out = match &error {
             BackupError::NotEmpty(_) => "; use --replace to move the existing data aside",
@@ -203,29 +217,39 @@ fn restore_into(
     })?;
     let (registries, devices, brokers) = content.counts;
     note(&format!("restored registries: {registries}, devices: {devices}, brokers: {brokers}"));
-    if newest.is_some() && registries + brokers == 0 {
-        note(
-            "warning: the newest backup is empty: it has no registry or broker. Find an older one with `rookery \
-             backup verify`, and restore that file with --replace",
-        );
+    if !content.has_queues {
+        note("the backup has no sessions or queued messages, so clients must subscribe again");
     }
-    note_outputs(&content.active_outputs, arguments.pause_outputs);
+    if arguments.pause_outputs {
+        note_paused_outputs(&content);
+    }
     Ok(restored)
 }
 
-/// Lists the outputs that were active in the backup.
-fn note_outputs(outputs: &[String], are_paused: bool) {
-    if outputs.is_empty() {
+fn note_paused_outputs(content: &RestoredContent) {
+    if content.active_outputs.is_empty() {
         return;
     }
-    note(match are_paused {
-        true => "these outputs are paused until you run `rookery output resume`:",
-        false => "these outputs will start with the node:",
-    });
-    outputs.iter().for_each(|output| note(&format!("  {output}")));
-    if !are_paused {
-        note("if the original cluster is still running, restore again with --replace --pause-outputs");
+    let which = if content.has_pause_reasons { "--all`" } else { "NAME` for each" };
+    note(&format!("these outputs are paused until you run `rookery output resume {which}:"));
+    content.active_outputs.iter().for_each(|output| note(&format!("  {output}")));
+}
+
+/// Reads where a backup comes from, without decrypting all of it.
+fn origin(path: &Path, secret: Option<&KeySecret>) -> io::Result<BackupOrigin> {
+    let mut file = File::open(path)?;
+    if !is_sealed(&mut file)? {
+        return BackupOrigin::read(&mut file);
     }
+    let [secret, other] = spellings(secret.ok_or_else(|| io::Error::other("it is encrypted"))?);
+    let read = |secret: &[u8]| BackupOrigin::read(&mut SealedReader::new(secret, &file)?);
+    read(&secret).or_else(|_| read(&other))
+}
+
+fn is_sealed(file: &mut File) -> io::Result<bool> {
+    let mut magic = Vec::new();
+    file.take(sealed::MAGIC.len() as u64).read_to_end(&mut magic)?;
+    Ok(magic == sealed::MAGIC)
 }
 
 fn print(format: Format, content: &BackupContent) -> Result<(), CliError> {
@@ -277,15 +301,13 @@ fn copy_or_seal(mut plaintext: &File, secret: Option<&KeySecret>, target: &File)
 /// Opens a backup. An encrypted backup is decrypted to a [`scratch_file`].
 fn open_plaintext(file: &Path, secret: Option<&KeySecret>, directory: &Path) -> Result<File, CliError> {
     let mut input = File::open(file).map_err(CliError::reading(file))?;
-    let mut magic = Vec::new();
-    let read = (&mut input).take(sealed::MAGIC.len() as u64).read_to_end(&mut magic);
-    read.map_err(CliError::reading(file))?;
+    let is_sealed = is_sealed(&mut input).map_err(CliError::reading(file))?;
     let refused = |rule: &str| CliError::Argument {
         flag: "--key-file",
         rule: rule.to_owned(),
         value: file.display().to_string(),
     };
-    match (magic == sealed::MAGIC, secret) {
+    match (is_sealed, secret) {
         (false, None) => Ok(input),
         (false, Some(_)) => Err(refused("must be omitted for a backup that is not encrypted")),
         (true, None) => Err(refused("must be given for a backup that is encrypted")),

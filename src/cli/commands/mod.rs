@@ -9,13 +9,14 @@
 //!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
 //! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
-//! * administration: [`backup`] and [`series`] (rotation), [`admin`] (operations and tokens), [`login`], [`audit`],
-//!   [`context`].
+//! * administration: [`backup`] with [`backup_room`] and [`series`] (rotation), [`admin`] (operations and tokens),
+//!   [`login`], [`audit`], [`context`].
 
 pub mod admin;
 mod audit;
 mod authority;
 pub mod backup;
+mod backup_room;
 pub mod broker;
 mod certificates;
 pub mod change;

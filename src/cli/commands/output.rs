@@ -20,7 +20,7 @@ use crate::arguments::target::Reference;
 use crate::entity::SPACES;
 use crate::error::CliError;
 use crate::mqtt::properties::object;
-use crate::output::extent::known;
+use crate::output::extent::{enumeration, known};
 use crate::output::table::{Column, ID, NAME};
 use crate::output::value::{Spelling, Value};
 use crate::output::{counted, note, print_facts, print_object, remark, write};
@@ -83,7 +83,10 @@ impl CommandContext {
             OutputCommand::List(owner) => self.list_outputs(owner).await,
             OutputCommand::Get(output) => self.show_output("Get", output).await,
             OutputCommand::Pause(output) => self.show_output("Pause", output).await,
-            OutputCommand::Resume(output) => self.show_output("Resume", output).await,
+            OutputCommand::Resume { name: Some(name), owner, .. } => {
+                self.show_output("Resume", &NamedOutput { name: name.clone(), owner: owner.clone() }).await
+            }
+            OutputCommand::Resume { name: None, owner, .. } => self.resume_restored(owner).await,
             OutputCommand::Preview(arguments) => {
                 let request = self.name_output(&arguments.output).await?;
                 self.preview(request, arguments).await
@@ -248,6 +251,38 @@ impl CommandContext {
         print_object(self.format, &shown(&answer, self.format.spelling())?)
     }
 
+    /// Resumes the outputs that a restore has paused. Those that an operator has paused stay so.
+    async fn resume_restored(&mut self, owner: &OutputOwner) -> Result<(), CliError> {
+        let space_id = self.output_owner(owner).await?.unwrap_or_default();
+        let mut outputs = Vec::new();
+        for output in self.outputs_named(&space_id, "").await? {
+            if output.status.as_ref().is_none_or(|status| status.pause_reason != "restored") {
+                continue;
+            }
+            if self.client.guards_folder() {
+                match self.client.check_folder_of(SPACES, &output.space_id).await {
+                    Err(CliError::OutsideFolder { .. }) => continue,
+                    outcome => outcome?,
+                }
+            }
+            outputs.push(output);
+        }
+        let names: Vec<_> = outputs.iter().map(|it| format!("{}/{}", owner_word(it), it.name)).collect();
+        match names.len() {
+            0 => note("note: no output is paused because of a restore; resume any other by its name"),
+            count => {
+                self.approve(&format!("start delivery to {}", enumeration("output", &names, count))).await?
+            }
+        }
+        for output in &outputs {
+            self.client
+                .call(OUTPUTS, "Resume", json!({ "space_id": output.space_id, "name": output.name }))
+                .await?;
+        }
+        let resumed = Value::List(names.into_iter().map(Value::Text).collect());
+        print_object(self.format, &Value::Object(vec![("resumed".to_owned(), resumed)]))
+    }
+
     async fn list_outputs(&mut self, owner: &OutputOwner) -> Result<(), CliError> {
         let space_id = self.output_owner(owner).await?.unwrap_or_default();
         let answer = self.client.call(OUTPUTS, "List", json!({ "space_id": space_id })).await?;
@@ -324,12 +359,18 @@ impl CommandContext {
         }
     }
 
-    async fn list_dead_letters(&mut self, letters: &SomeDeadLetters, limit: Option<u32>) -> Result<(), CliError> {
+    async fn list_dead_letters(
+        &mut self,
+        letters: &SomeDeadLetters,
+        limit: Option<u32>,
+    ) -> Result<(), CliError> {
         let mut request = self.name_output(&letters.output).await?;
         request["ids"] = json!(letters.ids);
         let pages = Pages::of_service(OUTPUTS, "ListDeadLetters", "dead_letters", request);
         let format = self.format;
-        Listing::new(format, DEAD_COLUMNS, limit).print(self, pages, |letter| dead_letter(letter, format)).await
+        Listing::new(format, DEAD_COLUMNS, limit)
+            .print(self, pages, |letter| dead_letter(letter, format))
+            .await
     }
 
     async fn change_dead_letters(

@@ -1,9 +1,11 @@
-//! A directory of scheduled backups: their names contain the time, and the oldest are removed.
+//! A directory of scheduled backups: their names contain the time, and each cluster removes its own oldest.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::backup::BackupOrigin;
 
 use crate::error::{CliError, using};
 use crate::output::note;
@@ -25,13 +27,35 @@ pub fn stamp(now: Timestamp) -> String {
     digits + "Z"
 }
 
-/// The newest backup of a directory.
+/// The newest backup of a directory. Files whose `origin` cannot be read are left to the restore, which rejects them.
 ///
 /// # Errors
-/// [`CliError`] if there is none.
-pub fn newest(directory: &Path) -> Result<PathBuf, CliError> {
+/// [`CliError`] if there is none, or if the directory has backups of several clusters.
+pub fn newest(
+    directory: &Path,
+    origin: impl Fn(&Path) -> io::Result<BackupOrigin>,
+) -> Result<PathBuf, CliError> {
     let none = || CliError::NotDone(format!("{} has no {PREFIX}*{SUFFIX}", directory.display()));
-    backups(directory)?.pop().map(|name| directory.join(name)).ok_or_else(none)
+    let mut names = backups(directory)?;
+    let name = names.pop().ok_or_else(none)?;
+    let newest = directory.join(&name);
+    let Ok(own) = origin(&newest) else { return Ok(newest) };
+    let others = names.into_iter().filter_map(|name| {
+        origin(&directory.join(&name))
+            .ok()
+            .filter(|it| !own.covers(it))
+            .map(|it| (it.taken_at.cluster_id, name))
+    });
+    let mut clusters: BTreeMap<_, _> = others.collect();
+    if clusters.is_empty() {
+        return Ok(newest);
+    }
+    clusters.insert(own.taken_at.cluster_id, name);
+    let lines: String = clusters.iter().map(|(id, name)| format!("\n  cluster {id}: {name}")).collect();
+    Err(CliError::NotDone(format!(
+        "{} has backups of several clusters, so name the file to restore. The newest of each:{lines}",
+        directory.display()
+    )))
 }
 
 /// The names of all backups in a directory, the oldest first.
@@ -47,26 +71,39 @@ fn backups(directory: &Path) -> Result<Vec<String>, CliError> {
     Ok(backups)
 }
 
-/// Deletes all timestamped backups except the newest `keep`, and those for which `reason_to_keep` returns a reason.
-/// Other files are not touched.
+/// Deletes the timestamped backups of the cluster that made `new`, except the newest `keep`. With `spares_queues`, the
+/// newest backup with queues stays too. Other files are neither counted nor touched.
 ///
 /// # Errors
 /// [`CliError::File`]; some backups may already have been deleted.
 pub fn remove_oldest(
-    directory: &Path,
+    (directory, new): (&Path, &Path),
     keep: usize,
-    reason_to_keep: impl Fn(&Path) -> Option<&'static str>,
+    spares_queues: bool,
+    origin: impl Fn(&Path) -> io::Result<BackupOrigin>,
 ) -> Result<(), CliError> {
-    let backups = backups(directory)?;
-    let old = backups.len().saturating_sub(keep);
-    for name in &backups[..old] {
-        let path = directory.join(name);
-        if let Some(reason) = reason_to_keep(&path) {
-            note(&format!("warning: {} was kept despite --keep {keep}: {reason}", path.display()));
-            continue;
+    let own = origin(new).map_err(CliError::reading(new))?;
+    let warn = |path: &Path, reason: &str| {
+        note(&format!("warning: {} was kept despite --keep {keep}: {reason}", path.display()));
+    };
+    let mut series = Vec::new();
+    for path in backups(directory)?.iter().map(|name| directory.join(name)) {
+        match origin(&path) {
+            Ok(found) if own.covers(&found) => series.push((path, found.has_queues)),
+            Ok(_other_cluster) => {}
+            Err(error) => warn(&path, &format!("its cluster is unknown: {error}")),
         }
-        fs::remove_file(&path).map_err(using(&path))?;
-        note(&format!("{} was removed: --keep {keep}", path.display()));
+    }
+    let spared = series.iter().rposition(|(_, has_queues)| *has_queues).filter(|_| spares_queues);
+    for (index, (path, _)) in series[..series.len().saturating_sub(keep)].iter().enumerate() {
+        if path == new {
+            warn(path, "this is the new backup, but others have later timestamps; check the clock");
+        } else if spared == Some(index) {
+            warn(path, "it is the newest backup with queues");
+        } else {
+            fs::remove_file(path).map_err(using(path))?;
+            note(&format!("{} was removed: --keep {keep}", path.display()));
+        }
     }
     Ok(())
 }
@@ -84,27 +121,80 @@ fn is_one(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::store::backup::HistoryPoint;
+
     use super::*;
 
-    #[test]
-    fn rotation_keeps_the_newest_backups_and_unrelated_files() {
+    /// Each file is one letter for its cluster and one digit for its log index, followed by `q` if it has queues.
+    /// Cluster `b` was restored from `a2`.
+    fn origin(path: &Path) -> io::Result<BackupOrigin> {
+        let text = fs::read_to_string(path)?;
+        let point = |id: &str, log_index| HistoryPoint { cluster_id: id.to_owned(), log_index };
+        let taken_at = point(&text[..1], text[1..2].parse().map_err(io::Error::other)?);
+        let predecessors = text.starts_with('b').then(|| point("a", 2)).into_iter().collect();
+        Ok(BackupOrigin { taken_at, predecessors, has_queues: text.ends_with('q') })
+    }
+
+    /// Writes files in the order of their names, and returns their paths.
+    fn series(directory: &Path, files: &str) -> Vec<PathBuf> {
+        let write = |(second, text): (u64, &str)| {
+            let path = next_file(directory, Timestamp::from_nanoseconds(second * 1_000_000_000));
+            fs::write(&path, text).unwrap();
+            path
+        };
+        (1..).zip(files.split(' ')).map(write).collect()
+    }
+
+    fn rotated(files: &str, keep: usize, spares_queues: bool) -> String {
         let directory = tempfile::tempdir().unwrap();
-        let path = |name: &str| directory.path().join(name);
-        let second = |second: u64| Timestamp::from_nanoseconds(second * 1_000_000_000);
-        let files: Vec<_> = [5, 3, 4].map(|at| next_file(directory.path(), second(at))).to_vec();
-        assert_eq!(files[0], path("rookery-19700101T000005Z.backup"));
+        let paths = series(directory.path(), files);
+        remove_oldest((directory.path(), paths.last().unwrap()), keep, spares_queues, origin).unwrap();
+        paths.iter().flat_map(fs::read_to_string).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Staging's job deleted all backups of production.
+    #[test]
+    fn rotation_counts_only_the_own_lineage() {
+        assert_eq!(rotated("a1 c1 a2 c2 ?? c3", 2, false), "a1 a2 c2 ?? c3");
+        assert_eq!(rotated("a1 a2 a3 b4 b5", 3, false), "a2 a3 b4 b5");
+        assert_eq!(rotated("a1 a2 a3 b4 b5", 1, false), "a3 b5");
+        assert_eq!(rotated("a1 b3 a4", 1, false), "b3 a4");
+        assert_eq!(rotated("a1 a2", 7, false), "a1 a2");
+    }
+
+    #[test]
+    fn backups_without_their_queues_never_displace_the_last_complete_one() {
+        assert_eq!(rotated("a1q a2q a3 a4", 1, true), "a2q a4");
+        assert_eq!(rotated("a1q a2q a3 a4", 1, false), "a4");
+    }
+
+    #[test]
+    fn a_directory_stands_for_its_newest_backup_only_if_it_has_one_lineage() {
+        let found = |files: &str| {
+            let directory = tempfile::tempdir().unwrap();
+            series(directory.path(), files);
+            newest(directory.path(), origin)
+                .map(|it| fs::read_to_string(it).unwrap())
+                .map_err(|it| it.to_string())
+        };
+        assert_eq!(found("a1 a2 ?? b3"), Ok("b3".to_owned()));
+        let error = found("c1 c2 a1").unwrap_err();
+        assert!(
+            error.ends_with(
+                "a: rookery-19700101T000003Z.backup\n  cluster c: rookery-19700101T000002Z.backup"
+            )
+        );
+        assert!(found("a2 a3 b3").is_err());
+    }
+
+    #[test]
+    fn other_names_are_not_backups() {
+        assert!(is_one("rookery-19700101T000005Z.backup"));
         let foreign = [
             "rookery-first.backup",
             "rookery-19700101T000005Z.backup.unfinished",
             "rookery-1970010é000001Z.backup",
         ];
-        for file in files.iter().cloned().chain(foreign.map(path)) {
-            fs::write(file, "x").unwrap();
-        }
-        assert_eq!(newest(directory.path()).unwrap(), files[0]);
-        remove_oldest(directory.path(), 2, |_| None).unwrap();
-        assert!(files[0].exists() && !files[1].exists() && files[2].exists());
-        remove_oldest(directory.path(), 7, |_| None).unwrap();
-        assert_eq!(directory.path().read_dir().unwrap().count(), 2 + foreign.len());
+        assert!(!foreign.into_iter().any(is_one));
     }
 }

@@ -14,7 +14,7 @@ use crate::output::value::Value;
 use crate::output::{note, print_facts, print_object, remark, write};
 use crate::resource::{entries, typed};
 
-const USAGE: &str = "rookery.admin.v1.UsageService";
+pub(super) const USAGE: &str = "rookery.admin.v1.UsageService";
 
 const LIMIT_COLUMNS: &[Column] = &[
     Column::new("SCOPE", "scope"),

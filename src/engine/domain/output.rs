@@ -33,6 +33,8 @@ pub struct Output {
     pub limits: QueueLimits,
     /// A paused output still queues messages.
     pub is_paused: bool,
+    /// Whether a restore has paused the output, and no operator has paused or resumed it since. From format 11 on.
+    pub is_paused_by_restore: bool,
     /// Whether a global administrator set the target. Only then may the target have a private address.
     pub is_trusted: bool,
     /// Whether an expression reads `client_id`. Never set before format 4.

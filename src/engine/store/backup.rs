@@ -12,6 +12,7 @@ use rookery_cluster::partitions::backup as pieces;
 use rookery_cluster::recovery::attachment::AttachmentWriter;
 use rookery_cluster::recovery::backup::{self, BackupFacts, RestoreTarget};
 pub use rookery_cluster::recovery::backup::{BackupError, BackupSource};
+pub use rookery_cluster::recovery::lineage::{BackupOrigin, HistoryPoint};
 use rookery_cluster::{
     ClusterStartError, FileOwner, Formats, NodeSnapshotError, Recovered, RestoreError, SnapshotView,
 };
@@ -21,11 +22,12 @@ use super::STORAGE_DIRECTORY;
 use super::hashing::hash_of;
 use super::markers;
 use super::open::Store;
-use super::queues::{QueueError, Queues, check_record};
+use super::queues::{QueueError, Queues, check_record, is_partition_record};
 use super::replica::{View, read_catalog, restore_error};
 use super::wire;
 use crate::clock;
 use crate::domain::catalog::{Catalog, PortableRecords, Record};
+use crate::domain::output::Output;
 use crate::domain::placement::Placement;
 
 /// The time that a restore allows for starting the nodes and for clients to reconnect.
@@ -168,7 +170,7 @@ pub fn verify(backup: BackupSource<'_>, formats: Formats) -> Result<BackupConten
         brokers,
         stored_messages,
         queues,
-        hash: hash_of(content.records().map(without_token_use)),
+        hash: hash_of(content.records().map(comparable)),
     })
 }
 
@@ -213,7 +215,7 @@ impl RecordSummary {
             Record::Partitions { placements, .. } => self.placements = Arc::clone(placements),
             _ => {}
         }
-        let records = self.portable.convert(record).map(without_token_use);
+        let records = self.portable.convert(record).map(comparable);
         wire::encode_records(records, |bytes| self.hasher.update(bytes));
     }
 }
@@ -223,8 +225,10 @@ impl RecordSummary {
 pub struct RestoreOptions<'a> {
     /// The name of a sibling directory to which existing storage is moved. If `None`, existing storage is an error.
     pub aside: Option<&'a str>,
-    /// Whether all outputs start paused.
+    /// Whether the outputs that connect to another system start paused.
     pub pauses_outputs: bool,
+    /// Whether all queues start empty. Sessions and their subscriptions are kept.
+    pub discards_messages: bool,
 }
 
 /// What a restored backup contained.
@@ -232,22 +236,38 @@ pub struct RestoreOptions<'a> {
 pub struct RestoredContent {
     /// The numbers of registries, devices and brokers.
     pub counts: (usize, usize, usize),
-    /// The outputs that were not paused in the backup, each as `FOLDER/OWNER/NAME`.
+    /// The outputs that connect to another system and were not paused in the backup, each as `FOLDER/OWNER/NAME`.
     pub active_outputs: Vec<String>,
+    /// Whether the restored cluster knows which outputs the restore has paused.
+    pub has_pause_reasons: bool,
+    /// Whether the backup includes sessions and queues.
+    pub has_queues: bool,
 }
 
 impl RestoredContent {
-    fn of(catalog: &Catalog) -> Self {
-        let active = catalog.outputs().filter(|output| !output.is_paused).map(|output| {
-            let folder = catalog.folder_of_space(&output.space).map_or("", |folder| folder.as_str());
-            let owner = match catalog.name_of(&output.space.owner()) {
-                "" => output.space.as_str(),
-                name => name,
-            };
-            format!("{folder}/{owner}/{}", output.name)
-        });
-        Self { counts: catalog.counts(), active_outputs: active.collect() }
+    fn of(catalog: &Catalog, has_queues: bool) -> Self {
+        let active =
+            catalog.outputs().filter(|output| !output.is_paused && is_external(output)).map(|output| {
+                let folder = catalog.folder_of_space(&output.space).map_or("", |folder| folder.as_str());
+                let owner = match catalog.name_of(&output.space.owner()) {
+                    "" => output.space.as_str(),
+                    name => name,
+                };
+                format!("{folder}/{owner}/{}", output.name)
+            });
+        Self {
+            counts: catalog.counts(),
+            active_outputs: active.collect(),
+            has_pause_reasons: false,
+            has_queues,
+        }
     }
+}
+
+/// Whether an output connects to another system. Only the targets `republish` and `child` stay within the cluster.
+fn is_external(output: &Output) -> bool {
+    let settings: serde_json::Value = serde_json::from_str(&output.definition).unwrap_or_default();
+    settings.get("republish").is_none() && settings.get("child").is_none()
 }
 
 /// Restores a backup into the data directory of a new cluster's first node. All files get the directory's owner.
@@ -257,7 +277,7 @@ impl RestoredContent {
 pub fn restore(
     backup: BackupSource<'_>,
     data_dir: &Path,
-    RestoreOptions { aside, pauses_outputs }: RestoreOptions<'_>,
+    RestoreOptions { aside, pauses_outputs, discards_messages }: RestoreOptions<'_>,
     formats: Formats,
 ) -> Result<(Recovered, RestoredContent), BackupError> {
     let storage = data_dir.join(STORAGE_DIRECTORY);
@@ -268,10 +288,11 @@ pub fn restore(
     let mut content = RestoredContent::default();
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let (catalog, format) = read_catalog(body, formats)?;
-        content = RestoredContent::of(&catalog);
-        let catalog = if pauses_outputs { catalog.with_outputs_paused() } else { catalog };
+        content = RestoredContent::of(&catalog, queues.is_some());
+        let catalog = if pauses_outputs { catalog.with_outputs_paused(is_external) } else { catalog };
+        content.has_pause_reasons = catalog.outputs().any(|output| output.is_paused_by_restore);
         // A restore drops last wills, whose connections ended long ago, pauses rollouts and restarts silence timers.
-        let is_changed = pauses_outputs
+        let is_changed = (pauses_outputs && !content.active_outputs.is_empty())
             || catalog.has_wills()
             || catalog.unfinished_rollouts().next().is_some()
             || catalog.listening_clock().is_some();
@@ -285,8 +306,10 @@ pub fn restore(
         held.replace(replicas(&rest));
         Ok(Some(Box::new(View { catalog: rest, format }) as Box<dyn SnapshotView>))
     };
-    let unpack =
-        |directory: &Path, queues: &mut dyn BufRead| pieces::restore(directory, queues, &held.borrow());
+    let keeps = |key: &[u8]| !discards_messages || is_partition_record(key);
+    let unpack = |directory: &Path, queues: &mut dyn BufRead| {
+        pieces::restore(directory, queues, &held.borrow(), keeps)
+    };
     let target = RestoreTarget { storage: &storage, owner, aside };
     // Remove the markers first: they would make the next start discard the restored directory.
     let mark = markers::lift(data_dir).map_err(using)?;
@@ -297,10 +320,16 @@ pub fn restore(
     Ok((restored?, content))
 }
 
-/// Clears a token's last-use time. Taking a backup uses a token, and that alone must not change the hash.
-fn without_token_use(mut record: Record) -> Record {
-    if let Record::Token(token) = &mut record {
-        Arc::make_mut(token).last_used_at = None;
+/// Clears what a backup or a restore itself changes, so that the hash stays the same: a token's last use, and the pause
+/// of an output.
+fn comparable(mut record: Record) -> Record {
+    match &mut record {
+        Record::Token(token) => Arc::make_mut(token).last_used_at = None,
+        Record::Output(output) if output.is_paused_by_restore => {
+            let output = Arc::make_mut(output);
+            (output.is_paused, output.is_paused_by_restore) = (false, false);
+        }
+        _ => {}
     }
     record
 }

@@ -103,7 +103,7 @@ def restored_backup(stage, database):
 
     plant.node = Node(stage, "restored")
     old.run("backup", "restore", backup, "--to", plant.node.data)
-    plant.node.up()
+    plant.node.up().run("output", "resume", "--all")
     plant.connect("d1").publish(*numbered(range(50, 60)))
     plant.until_problem("secrets.key")
     plant.until_status(waiting=10, dead=0)

@@ -163,6 +163,14 @@ fn stated_uncompressed_bytes(file: &File, end: u64) -> io::Result<u64> {
 }
 
 /// Returns the file format and the length of the header.
+/// Reads the header at the start of a snapshot, without verifying the checksum.
+pub(crate) fn read_header(source: &mut impl Read) -> Result<SnapshotHeader, FormatError> {
+    let (_, header_bytes) = parse_prefix(&read_array::<{ PREFIX_BYTES as usize }>(source)?)?;
+    let mut header = vec![0; header_bytes as usize];
+    source.read_exact(&mut header)?;
+    Ok(SnapshotHeader::decode(&header[..])?)
+}
+
 fn parse_prefix(mut prefix: &[u8]) -> Result<(u32, u32), FormatError> {
     let source = &mut prefix;
     if &read_array::<8>(source)? != MAGIC {

@@ -9,7 +9,7 @@ spec:
     - name: backup
       {{- include "rookery.image" .root | nindent 6 }}
       command: [rookery]
-      args: [backup, create, --directory=/backups, --keep={{ $backup.keep }}{{ if $backup.queues }}, --queues{{ end }}]
+      args: [backup, create, --directory=/backups, --keep={{ $backup.keep }}, --queues{{ if not .queues }}=false{{ end }}]
       env: {{- include "rookery.caller.env" .root | nindent 8 }}
         {{- if $backup.keySecret }}
         - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}
@@ -52,16 +52,21 @@ spec:
     spec:
       # Long enough for a new token or certificate to reach the nodes.
       backoffLimit: 5
+      # The backup was written without its queues. Each retry would only rotate an older backup out.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes: {containerName: backup, operator: In, values: [4]}
       activeDeadlineSeconds: 3600
-      template: {{- include "rookery.backupPod" (dict "root" . "restartPolicy" "Never") | nindent 8 }}
+      template: {{- include "rookery.backupPod" (dict "root" . "restartPolicy" "Never" "queues" .Values.backup.queues) | nindent 8 }}
 {{- $isScheduled := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" $full) }}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "rookery.backupClaimName" .) }}
 {{- $isBound := eq (dig "status" "phase" "" $claim) "Bound" }}
 {{- if and (ne (include "rookery.voters" .) "0") (not (and $isScheduled $isBound)) }}
-{{- $pod := include "rookery.backupPod" (dict "root" . "restartPolicy" "OnFailure") }}
+{{- $pod := include "rookery.backupPod" (dict "root" . "restartPolicy" "OnFailure" "queues" false) }}
 ---
 # An initial backup verifies the setup. It also binds the claim: most storage classes bind only when a pod uses the
-# claim, and `helm --wait` waits for that.
+# claim, and `helm --wait` waits for that. It omits the queues, so that a large backlog cannot fail an upgrade.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -49,7 +49,7 @@ pub use self::allowance::QueueAllowance;
 pub use self::directory::{QueueDirectory, QueueSignals};
 pub use self::metrics::{QueueBacklog, QueueMetrics};
 use self::owner::QueueOwner;
-pub(super) use self::saved::check_record;
+pub(super) use self::saved::{check_record, is_partition_record};
 pub use self::statistics::QueuedAmount;
 use super::wire::queue::encode_batch;
 pub use super::wire::queue_request::{Fetch, FetchKind, QueueRead};

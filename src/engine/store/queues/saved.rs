@@ -273,6 +273,11 @@ pub(in crate::store) fn check_record(key: &[u8], value: Bytes) -> io::Result<u64
     }
 }
 
+/// Whether a record is the partition's own state. With that record alone, all queues of the partition are empty.
+pub(in crate::store) fn is_partition_record(key: &[u8]) -> bool {
+    key == [PARTITION_KEY]
+}
+
 fn may_share(queue: &Queue) -> bool {
     let mut bytes = 0;
     queue.unsaved.iter().any(|message| {

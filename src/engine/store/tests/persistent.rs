@@ -91,6 +91,7 @@ fn output() -> Arc<Output> {
         intake: Intake::Topics(vec!["$lifecycle/#".into(), "a/+".into()]),
         limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
         is_paused: false,
+        is_paused_by_restore: false,
         is_trusted: true,
         reads_client_id: false,
         removed_filters: Vec::new(),

@@ -33,12 +33,17 @@ impl Catalog {
         self.outputs.by_name.values()
     }
 
-    /// A copy in which every output is paused, for a restore beside the original cluster.
+    /// A copy in which the running outputs that `selects` accepts are paused, because the original cluster may still
+    /// be running. A snapshot before format 11 cannot store the reason.
     #[must_use]
-    pub fn with_outputs_paused(&self) -> Self {
-        let mut paused = self.clone();
-        for output in self.outputs() {
-            paused.outputs.insert(Arc::new(Output { is_paused: true, ..Output::clone(output) }));
+    pub fn with_outputs_paused(&self, selects: impl Fn(&Output) -> bool) -> Self {
+        let (mut paused, is_paused_by_restore) = (self.clone(), self.format >= 11);
+        for output in self.outputs().filter(|output| !output.is_paused && selects(output)) {
+            paused.outputs.insert(Arc::new(Output {
+                is_paused: true,
+                is_paused_by_restore,
+                ..Output::clone(output)
+            }));
         }
         paused
     }
@@ -129,14 +134,24 @@ impl Catalog {
         };
         let output = match change {
             OutputChange::Put { output, partitions } => {
-                let is_paused = self.check_output(&output)?.is_some_and(|before| before.is_paused);
+                let (is_paused, is_paused_by_restore) = self
+                    .check_output(&output)?
+                    .map_or((false, false), |before| (before.is_paused, before.is_paused_by_restore));
                 self.begin_partitions(partitions, events);
-                self.outputs.insert(Arc::new(Output { is_paused, ..Output::clone(&output) }));
+                self.outputs.insert(Arc::new(Output {
+                    is_paused,
+                    is_paused_by_restore,
+                    ..Output::clone(&output)
+                }));
                 output
             }
             OutputChange::Pause(id, is_paused) => {
                 let output = known(id)?;
-                self.outputs.insert(Arc::new(Output { is_paused, ..Output::clone(&output) }));
+                self.outputs.insert(Arc::new(Output {
+                    is_paused,
+                    is_paused_by_restore: false,
+                    ..Output::clone(&output)
+                }));
                 output
             }
             OutputChange::ForgetFilters { id, revision, filters } => {

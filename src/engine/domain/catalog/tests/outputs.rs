@@ -22,6 +22,7 @@ pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
         intake: Intake::Topics(topics.iter().copied().map(Into::into).collect()),
         limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
         is_paused: false,
+        is_paused_by_restore: false,
         is_trusted: true,
         reads_client_id: false,
         removed_filters: Vec::new(),
