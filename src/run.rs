@@ -102,7 +102,7 @@ fn report(result: anyhow::Result<ExitCode>) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             note(&format!("error: {error:#}"));
-            ExitCode::FAILURE
+            error.downcast_ref::<Failure>().map_or(ExitCode::FAILURE, |it| it.error.exit_code().into())
         }
     }
 }

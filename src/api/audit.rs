@@ -33,6 +33,23 @@ const THROTTLES_KEPT: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AffectedResource(pub SmolStr);
 
+/// Marks the error of a call that has changed its resource all the same. Such a call is recorded like any change, and
+/// never left out as a repeated refusal.
+#[derive(Debug, thiserror::Error)]
+#[error("the change is stored")]
+pub struct FailedAfterChange(pub AffectedResource);
+
+impl FailedAfterChange {
+    pub fn mark(self, mut status: Status) -> Status {
+        status.set_source(Arc::new(self));
+        status
+    }
+
+    pub fn of(status: &Status) -> Option<&Self> {
+        std::error::Error::source(status)?.downcast_ref()
+    }
+}
+
 /// A response extension by which a handler reports a dry run. The call has changed nothing, so it is not recorded.
 #[derive(Debug, Clone, Copy)]
 pub struct DryRunResponse;
@@ -59,6 +76,8 @@ pub struct AuditedCall {
     pub resource_name: String,
     /// The call's request ID.
     pub request_id: RequestId,
+    /// Whether the call has made a change although it failed.
+    pub has_changed: bool,
 }
 
 impl AuditedCall {
@@ -159,11 +178,12 @@ impl Auditor {
             Err(status) => {
                 let code = status.code().into();
                 let error = status.message().chars().take(ERROR_CHARACTERS_MAX).collect();
-                (code, error, self.left_out(&call, code)?)
+                (code, error, if call.has_changed { 0 } else { self.left_out(&call, code)? })
             }
         };
-        let AuditedCall { event_type, token, address, resource_id, folder_id, resource_name, request_id } =
-            call;
+        let AuditedCall {
+            event_type, token, address, resource_id, folder_id, resource_name, request_id, ..
+        } = call;
         let person = token.as_deref().and_then(ApiToken::person);
         Some(AuditRecord {
             at_ns: clock::now().nanoseconds,

@@ -57,6 +57,8 @@ impl Consistency {
             // An export or a read of stored messages must include everything that was acknowledged.
             ("rookery.fleet.v1.FleetService", "Export")
             | ("rookery.messages.v1.MessageService", "ReadStored") => Self::Linearizable,
+            // A name must not resolve to its former device, and a retry must find the original call.
+            ("rookery.devices.v1.CommandService", "Call") => Self::Linearizable,
             // Diagnostics must work during an outage, and their responses report missing data.
             (
                 "rookery.fleet.v1.StatusService",

@@ -15,6 +15,9 @@ use super::packed::any;
 use super::publish::PublishError;
 use super::validate::FieldViolation;
 
+/// The domain of every `ErrorInfo`.
+const DOMAIN: &str = "rookery";
+
 /// Why a call fails.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
@@ -217,13 +220,20 @@ pub fn with_reason(code: Code, message: &str, reason: &str) -> Status {
     with_detail(code, shortened(message), error_info(reason))
 }
 
+/// A status with a machine-readable `reason`, and details about it.
+pub fn with_metadata(code: Code, message: &str, reason: &str, metadata: &[(&str, &str)]) -> Status {
+    let metadata = metadata.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let info = pb::ErrorInfo { reason: reason.to_owned(), domain: DOMAIN.to_owned(), metadata };
+    with_detail(code, shortened(message), any(&info))
+}
+
 fn with_detail(code: Code, message: String, detail: Any) -> Status {
     let body = pb::Status { code: code.into(), message: message.clone(), details: vec![detail] };
     Status::with_details(code, message, body.encode_to_vec().into())
 }
 
 fn error_info(reason: &str) -> Any {
-    any(&pb::ErrorInfo { reason: reason.to_owned(), domain: "rookery".to_owned() })
+    any(&pb::ErrorInfo { reason: reason.to_owned(), domain: DOMAIN.to_owned(), ..pb::ErrorInfo::default() })
 }
 
 fn bad_request(violations: Vec<FieldViolation>) -> Any {

@@ -105,9 +105,27 @@ pub enum CliError {
     /// The built-in MQTT client failed.
     #[error("{0}")]
     Mqtt(String),
+    /// A call to a device did not succeed.
+    #[error("{1}")]
+    Call(CallFailure, String),
+}
+
+/// How a call to a device has failed. Each value is the exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallFailure {
+    NotSent = 4,
+    /// The device may have executed the call.
+    Unknown = 5,
+    /// The device reported a failure, or its reply is incomplete.
+    Failed = 6,
 }
 
 impl CliError {
+    /// The exit code of a command that ends with this error.
+    pub fn exit_code(&self) -> u8 {
+        if let Self::Call(failure, _) = self { *failure as u8 } else { 1 }
+    }
+
     /// For `map_err` on reading a file.
     pub fn reading(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_owned();
@@ -176,6 +194,10 @@ impl CliError {
             Self::OtherCluster { .. } => Some(
                 "to reach the directory's node, set --endpoint to its address, and unset ROOKERY_TOKEN_FILE and \
                  ROOKERY_CA_FILE; to reach this cluster, omit --data-dir and unset ROOKERY_DATA_DIR",
+            ),
+            Self::Call(CallFailure::NotSent, _) => Some(
+                "`rookery device why` shows the device's connections; `rookery command send` stores a command until \
+                 the device can receive it",
             ),
             Self::Ambiguous { .. } => Some("use the ID"),
             Self::Password(_) => Some("use --generate-password to get a strong password"),

@@ -1,6 +1,7 @@
 //! Parses finite durations such as `30s` or `90d` into seconds.
 
 use rookery_engine::domain::amount::{self, TIME_UNITS};
+use rookery_engine::domain::device_call::TIMEOUT_MAX_S;
 use rookery_engine::domain::device_command::LIFETIME_MAX_S;
 
 /// An invalid duration. Holds a description of the accepted values.
@@ -25,6 +26,11 @@ pub fn lifetime(text: &str) -> Result<u32, WrongPeriod> {
 /// The deadline of a command.
 pub fn deadline(text: &str) -> Result<u32, WrongPeriod> {
     parse(text).filter(|seconds| (1..=LIFETIME_MAX_S).contains(seconds)).ok_or(WrongPeriod("from 1s to 30d"))
+}
+
+/// The timeout of a call.
+pub fn call(text: &str) -> Result<u32, WrongPeriod> {
+    parse(text).filter(|seconds| (1..=TIMEOUT_MAX_S).contains(seconds)).ok_or(WrongPeriod("from 1s to 25s"))
 }
 
 /// The `mailbox` of a registry: a deadline, or 0 for none.

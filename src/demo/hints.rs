@@ -106,6 +106,8 @@ pub fn for_single_node(site: &DemoSite, fleet: &DemoFleet, update: &FirmwareRoll
          mosquitto_sub {server} -u {valve} -P '{valve_password}' -q 1 -v -t '$me/device/commands/#'\n\
          \n  # the backend sends the valve a command\n  \
          mosquitto_pub {server} -u {registry} -P '{registry_password}' -q 1 -t '$devices/{valve}/commands/open' -m 40\n\
+         \n  # call a sensor, and print its reply\n  \
+         {rookery} command call soil-1 -m selftest {node}\n\
          \n  # queue a command until the sprinkler wakes, and print the reply\n  \
          {rookery} command send sprinkler -m water --reply --wait 60s {node}\n\
          \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \

@@ -123,7 +123,19 @@ cases!(examples { arduino_sketch });
 
 cases!(mass_disconnects { a_killed_node, a_revoked_password, reset_connections });
 
-cases!(faults { no_promise_is_broken, the_checker_finds_broken_promises });
+cases!(faults {
+    no_promise_is_broken,
+    the_checker_finds_broken_promises,
+    calls_arrive_at_most_once_and_never_after_not_sent,
+});
+cases!(calls {
+    outcomes,
+    long_replies_retries_and_operators,
+    beside_the_previous_release,
+    a_retry_on_another_node_gets_the_reply,
+    a_fleet_sends_long_replies_at_once,
+});
+cases!(resends { nobody_gets_stuck });
 
 cases!(queues {
     qos_2_after_a_reboot,

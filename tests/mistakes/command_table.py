@@ -53,6 +53,7 @@ RESOURCES = {
     "queue remove": "{session} {message}",
     "queue purge": "{session}",
     "session delete": "{session}",
+    "command call": "{device} -m reset",
     "command cancel": "{device} {command}",
     "command send": "{device} -m reset",
     "rollout cancel": "update --registry-id {registry_id}",

@@ -43,14 +43,20 @@ impl ::prost::Name for BadRequest {
     }
 }
 /// The cause of an error, where its status code alone does not tell.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ErrorInfo {
-    /// `TOPIC_NOT_ALLOWED` or `NO_CLUSTER`.
+    /// Such as `TOPIC_NOT_ALLOWED`, `NO_CLUSTER`, `NOT_SENT` or `NO_REPLY`.
     #[prost(string, tag = "1")]
     pub reason: ::prost::alloc::string::String,
     /// `rookery`.
     #[prost(string, tag = "2")]
     pub domain: ::prost::alloc::string::String,
+    /// Details that depend on the reason.
+    #[prost(map = "string, string", tag = "3")]
+    pub metadata: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ErrorInfo {
     const NAME: &'static str = "ErrorInfo";

@@ -44,8 +44,8 @@ pub struct Token {
 }
 /// Nested message and enum types in `Token`.
 pub mod token {
-    /// A set of permissions, either global or in one folder. Each of VIEWER, READER, EDITOR and ADMIN includes the
-    /// roles before it.
+    /// A set of permissions, either global or in one folder. Each of VIEWER, READER, OPERATOR, EDITOR and ADMIN
+    /// includes the roles before it.
     #[derive(
         Clone,
         Copy,
@@ -74,6 +74,8 @@ pub mod token {
         RegistryWriter = 6,
         /// As VIEWER, and can read messages, twins, commands, rollouts and traces.
         Reader = 7,
+        /// As READER, and can call devices, send and cancel their commands, and change their twins, one device at a time.
+        Operator = 8,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -90,6 +92,7 @@ pub mod token {
                 Self::DeviceWriter => "DEVICE_WRITER",
                 Self::RegistryWriter => "REGISTRY_WRITER",
                 Self::Reader => "READER",
+                Self::Operator => "OPERATOR",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -103,6 +106,7 @@ pub mod token {
                 "DEVICE_WRITER" => Some(Self::DeviceWriter),
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
                 "READER" => Some(Self::Reader),
+                "OPERATOR" => Some(Self::Operator),
                 _ => None,
             }
         }

@@ -1183,7 +1183,8 @@ pub struct Command {
     pub delivered_time: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "7")]
     pub expires_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// The first 4 KiB of the device's reply.
+    /// The device's reply: up to 64 KiB, but only 4 KiB in `List`, and for the commands of rollouts, bulk changes and
+    /// the mailbox setting. Compare its size with `reply_bytes`.
     #[prost(bytes = "bytes", tag = "8")]
     pub reply: ::prost::bytes::Bytes,
     /// The ID of the newer command with the same `key` that canceled this one.
@@ -1213,6 +1214,15 @@ pub struct Command {
     /// Only in the response to `Send`: the device reports through a gateway, so it cannot receive the command.
     #[prost(bool, tag = "231")]
     pub via_gateway: bool,
+    /// Whether the command is a call.
+    #[prost(bool, tag = "232")]
+    pub call: bool,
+    /// The size of the whole payload.
+    #[prost(uint32, tag = "233")]
+    pub payload_bytes: u32,
+    /// The size of the whole reply.
+    #[prost(uint32, tag = "234")]
+    pub reply_bytes: u32,
 }
 impl ::prost::Name for Command {
     const NAME: &'static str = "Command";
@@ -1222,6 +1232,39 @@ impl ::prost::Name for Command {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.Command".into()
+    }
+}
+/// The call, and its device: either `device_id`, or `registry_id` and `device_name`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallDeviceRequest {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub device_name: ::prost::alloc::string::String,
+    /// At most 64 KiB.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub payload: ::prost::bytes::Bytes,
+    /// The part of the topic between `$devices/DEVICE/commands/` and the command ID.
+    #[prost(string, tag = "5")]
+    pub subtopic: ::prost::alloc::string::String,
+    /// Seconds to wait for the reply; 0 means 10. For longer work, use `Send` and `Get`.
+    #[prost(uint32, tag = "6")]
+    pub timeout_s: u32,
+    /// For firmware that never replies. The topic gets no command ID, and the call ends with the device's PUBACK
+    /// (`delivered`), or once it is written to a subscription with QoS 0 (`sent`).
+    #[prost(bool, tag = "7")]
+    pub no_reply: bool,
+}
+impl ::prost::Name for CallDeviceRequest {
+    const NAME: &'static str = "CallDeviceRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CallDeviceRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CallDeviceRequest".into()
     }
 }
 /// The command to send, and its device.
@@ -1343,7 +1386,7 @@ pub mod command_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Sends and tracks device commands. Reads require the READER role, and changes require EDITOR.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR.
     #[derive(Debug, Clone)]
     pub struct CommandServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1423,6 +1466,35 @@ pub mod command_service_client {
         pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
+        }
+        /// Calls a connected device, and returns the finished command with the device's reply. A call never waits for the
+        /// device to connect, is written at most once, and is never written after its timeout.
+        ///
+        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call. After
+        /// DEADLINE_EXCEEDED with the reason `NO_REPLY`, after UNAVAILABLE, and without a response, the device may have
+        /// executed it. Both reasons have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`:
+        /// `offline`, `not-subscribed`, `via-gateway` or `not-written`. For at least two minutes, a retry with the same token
+        /// and `idempotency-key` header returns the outcome of the original call.
+        pub async fn call(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CallDeviceRequest>,
+        ) -> std::result::Result<tonic::Response<super::Command>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.CommandService/Call",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.CommandService", "Call"));
+            self.inner.unary(req, path, codec).await
         }
         /// Sends a command, and returns once a quorum has stored it on disk. A retry with the same `idempotency-key` header
         /// returns the original command for as long as that command is kept.
@@ -1528,6 +1600,13 @@ pub mod command_service_server {
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
     #[inline(never)]
+    fn call_codec() -> crate::server::UnaryCodec<
+        super::CallDeviceRequest,
+        super::Command,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn send_codec() -> crate::server::UnaryCodec<
         super::SendCommandRequest,
         super::Command,
@@ -1555,8 +1634,20 @@ pub mod command_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Sends and tracks device commands. Reads require the READER role, and changes require EDITOR.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR.
     pub trait CommandService: Send + Sync + 'static {
+        /// Calls a connected device, and returns the finished command with the device's reply. A call never waits for the
+        /// device to connect, is written at most once, and is never written after its timeout.
+        ///
+        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call. After
+        /// DEADLINE_EXCEEDED with the reason `NO_REPLY`, after UNAVAILABLE, and without a response, the device may have
+        /// executed it. Both reasons have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`:
+        /// `offline`, `not-subscribed`, `via-gateway` or `not-written`. For at least two minutes, a retry with the same token
+        /// and `idempotency-key` header returns the outcome of the original call.
+        fn call(
+            &self,
+            request: Request<super::CallDeviceRequest>,
+        ) -> impl Future<Output = Result<Response<super::Command>, Status>> + Send;
         /// Sends a command, and returns once a quorum has stored it on disk. A retry with the same `idempotency-key` header
         /// returns the original command for as long as that command is kept.
         fn send(
@@ -1629,6 +1720,12 @@ pub mod command_service_server {
                 request,
             };
             match call.request.uri().path() {
+                "/rookery.devices.v1.CommandService/Call" => {
+                    call.unary(
+                        call_codec(),
+                        |it, request| async move { it.call(request).await },
+                    )
+                }
                 "/rookery.devices.v1.CommandService/Send" => {
                     call.unary(
                         send_codec(),
@@ -3078,7 +3175,8 @@ pub mod twin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Reads and updates device twins. Reads require the READER role, and the other methods require EDITOR.
+    /// Reads and updates device twins. Reads require the READER role, `Update` and `Resend` require OPERATOR, and
+    /// `ResendInRegistry` requires EDITOR.
     /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     #[derive(Debug, Clone)]
     pub struct TwinServiceClient<T> {
@@ -3287,7 +3385,8 @@ pub mod twin_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Reads and updates device twins. Reads require the READER role, and the other methods require EDITOR.
+    /// Reads and updates device twins. Reads require the READER role, `Update` and `Resend` require OPERATOR, and
+    /// `ResendInRegistry` requires EDITOR.
     /// `config`, `state` and `difference` are JSON strings in gRPC, and JSON objects in REST.
     pub trait TwinService: Send + Sync + 'static {
         /// Returns a device's twin, or one part of it.

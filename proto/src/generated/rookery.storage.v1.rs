@@ -536,6 +536,8 @@ pub mod api_token {
         RegistryWriter = 6,
         /// From format 7 on.
         Reader = 7,
+        /// From format 11 on.
+        Operator = 8,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -552,6 +554,7 @@ pub mod api_token {
                 Self::DeviceWriter => "DEVICE_WRITER",
                 Self::RegistryWriter => "REGISTRY_WRITER",
                 Self::Reader => "READER",
+                Self::Operator => "OPERATOR",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -565,6 +568,7 @@ pub mod api_token {
                 "DEVICE_WRITER" => Some(Self::DeviceWriter),
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
                 "READER" => Some(Self::Reader),
+                "OPERATOR" => Some(Self::Operator),
                 _ => None,
             }
         }
@@ -1226,6 +1230,19 @@ pub struct DeviceCommand {
     /// The log index that orders the command in its mailbox. From format 7 on.
     #[prost(uint64, tag = "230")]
     pub order_index: u64,
+    /// The following fields are set from format 11 on.
+    #[prost(bool, tag = "370")]
+    pub is_call: bool,
+    #[prost(bool, tag = "371")]
+    pub keeps_long_reply: bool,
+    /// The original sizes; 0 if they are not recorded.
+    #[prost(uint32, tag = "372")]
+    pub payload_bytes: u32,
+    #[prost(uint32, tag = "373")]
+    pub reply_bytes: u32,
+    /// Why a call was not sent, with the same values as in the API.
+    #[prost(string, tag = "374")]
+    pub not_sent: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `DeviceCommand`.
 pub mod device_command {
@@ -1279,6 +1296,9 @@ pub mod mailbox_change {
         pub payload: ::prost::bytes::Bytes,
         #[prost(bool, tag = "2")]
         pub has_failed: bool,
+        /// The size before truncation. From format 11 on.
+        #[prost(uint32, tag = "370")]
+        pub original_bytes: u32,
     }
     impl ::prost::Name for Reply {
         const NAME: &'static str = "Reply";
@@ -5989,7 +6009,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 251, 170, 180, 211, 212, 213, 221"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 251, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6081,6 +6101,9 @@ pub mod snapshot_item {
         Output(super::Output),
         #[prost(message, tag = "28")]
         DeviceCommand(super::DeviceCommand),
+        /// A recent call that has left its mailbox. From format 11 on.
+        #[prost(message, tag = "370")]
+        CallOutcome(super::DeviceCommand),
         #[prost(message, tag = "29")]
         Onboarding(super::OnboardingItem),
         #[prost(message, tag = "40")]

@@ -236,6 +236,8 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.messages.v1.MessageService", "Publish") => {
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
+        ("rookery.devices.v1.CommandService", "Call" | "Send" | "Cancel")
+        | ("rookery.devices.v1.TwinService", "Update" | "Resend") => Needed::Action(ApiAction::Operate),
         // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")
         | ("rookery.fleet.v1.FleetService", "Export")

@@ -38,7 +38,9 @@ use tower::{Layer, Service};
 use self::decision::{AccessRefusal, Verdict};
 use self::method::{Method, Needed};
 use self::named::{identity_source_of, member_of, names_of, resource_of};
-use super::audit::{AffectedResource, AuditedCall, Auditor, DryRunResponse, IdentifiedCaller};
+use super::audit::{
+    AffectedResource, AuditedCall, Auditor, DryRunResponse, FailedAfterChange, IdentifiedCaller,
+};
 use super::consistency::Consistency;
 use super::error::ApiError;
 use super::peer::Peer;
@@ -354,7 +356,9 @@ where
                 Ok(request) => inner.call(request).await?,
                 Err(status) => status.into_http(),
             };
-            if let Some(AffectedResource(id)) = response.extensions().get() {
+            let changed = response.extensions().get::<Status>().and_then(FailedAfterChange::of);
+            noted.call.has_changed = changed.is_some();
+            if let Some(AffectedResource(id)) = response.extensions().get().or(changed.map(|it| &it.0)) {
                 noted.call.set_resource(id, &gate.tokens.catalog());
             }
             if response.extensions().get::<DryRunResponse>().is_some() {

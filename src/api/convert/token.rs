@@ -33,13 +33,15 @@ fn role(number: i32, field: &str) -> Result<Role, FieldViolation> {
     match WireRole::try_from(number) {
         Ok(WireRole::Viewer) => Ok(Role::Viewer),
         Ok(WireRole::Reader) => Ok(Role::Reader),
+        Ok(WireRole::Operator) => Ok(Role::Operator),
         Ok(WireRole::Editor) => Ok(Role::Editor),
         Ok(WireRole::Admin) => Ok(Role::Administrator),
         Ok(WireRole::Auditor) => Ok(Role::Auditor),
         Ok(WireRole::DeviceWriter) => Ok(Role::DeviceWriter),
         Ok(WireRole::RegistryWriter) => Ok(Role::RegistryWriter),
         Ok(WireRole::Unspecified) | Err(_) => {
-            let rule = "must be VIEWER, READER, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
+            let rule =
+                "must be VIEWER, READER, OPERATOR, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
             Err(FieldViolation::new(field, format!("{rule} (got {number})")))
         }
     }
@@ -49,6 +51,7 @@ fn role_to_pb(role: Role) -> WireRole {
     match role {
         Role::Viewer => WireRole::Viewer,
         Role::Reader => WireRole::Reader,
+        Role::Operator => WireRole::Operator,
         Role::Editor => WireRole::Editor,
         Role::Administrator => WireRole::Admin,
         Role::Auditor => WireRole::Auditor,

@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{MailboxChange, MailboxStep, Resource};
+use rookery_engine::domain::catalog::{Catalog, MailboxChange, MailboxStep, Resource};
+use rookery_engine::domain::device_call::{CallOutcome, NotSentCause, TIMEOUT_DEFAULT_S, TIMEOUT_MAX_S};
 use rookery_engine::domain::device_command::{
-    CommandId, LIFETIME_DEFAULT_S, LIFETIME_MAX_S, MailboxCommand, PAYLOAD_BYTES_MAX, SHOWN_BYTES_MAX,
+    CommandId, CommandKind, LIFETIME_DEFAULT_S, LIFETIME_MAX_S, MailboxCommand, PAYLOAD_BYTES_MAX,
+    SHORT_REPLY_BYTES_MAX, SHOWN_BYTES_MAX,
 };
 use rookery_engine::domain::id::DeviceId;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::CommandService};
-use tonic::{Request, Response, Status};
+use tokio::sync::Semaphore;
+use tonic::{Code, Request, Response, Status};
 
 use super::call::{Backend, accept, not_found};
+use crate::api::audit::{AffectedResource, FailedAfterChange};
 use crate::api::convert::timestamp;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, with_metadata};
 use crate::api::validate::{FieldViolation, subtopic};
 use crate::fleet::rollouts::overlap::overtaken_by_command;
 
@@ -21,14 +27,19 @@ use crate::fleet::rollouts::overlap::overtaken_by_command;
 const LISTED_MAX: usize = 1000;
 /// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
+/// Maximum number of calls to devices that wait on one node.
+const WAITING_CALLS_MAX: usize = 4096;
+/// How long after its timeout a call waits for the log entry that finishes it.
+const CALL_GRACE: Duration = Duration::from_secs(2);
 
 pub struct CommandApi {
     backend: Backend,
+    waiting_calls: Semaphore,
 }
 
 impl CommandApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend }
+        Self { backend, waiting_calls: Semaphore::new(WAITING_CALLS_MAX) }
     }
 }
 
@@ -56,28 +67,100 @@ fn to_pb(device: &DeviceId, command: &MailboxCommand) -> pb::Command {
         payload: command.payload.slice(..command.payload.len().min(SHOWN_BYTES_MAX)),
         overtakes: Vec::new(),
         via_gateway: false,
+        call: command.is_call(),
+        payload_bytes: command.original_payload_bytes.max(command.payload.len() as u32),
+        reply_bytes: command.original_reply_bytes().unwrap_or(command.reply().len() as u32),
     }
 }
 
+fn checked_payload(payload: Bytes) -> Result<Bytes, ApiError> {
+    if payload.len() > PAYLOAD_BYTES_MAX {
+        let rule = format!("must have at most {PAYLOAD_BYTES_MAX} bytes (got {})", payload.len());
+        return Err(FieldViolation::new("payload", rule).into());
+    }
+    Ok(payload)
+}
+
+fn called_device(catalog: &Catalog, request: &pb::CallDeviceRequest) -> Result<DeviceId, ApiError> {
+    let device = match (&*request.device_id, &*request.registry_id, &*request.device_name) {
+        (id, "", "") if !id.is_empty() => catalog.require_device(id)?,
+        ("", registry, name) if !registry.is_empty() && !name.is_empty() => {
+            let registry = catalog.require_registry(registry)?;
+            catalog.device_by_name(&registry.id, name).ok_or_else(|| not_found(Resource::Device, name))?
+        }
+        _ => {
+            let rule = "must be given alone, or be replaced by both registry_id and device_name";
+            return Err(FieldViolation::new("device_id", rule).into());
+        }
+    };
+    Ok(device.id.clone())
+}
+
+/// The finished call, or the error that says whether the device may have executed it.
+fn call_response(device: &DeviceId, call: &MailboxCommand) -> Result<Response<pb::Command>, Status> {
+    let (id, resource) = (call.id.to_string(), AffectedResource(device.as_str().into()));
+    let mut metadata = vec![("command_id", id.as_str()), ("device_id", device.as_str())];
+    let (code, reason, message) = match call.call_outcome() {
+        CallOutcome::Answered => {
+            let mut response = Response::new(to_pb(device, call));
+            response.extensions_mut().insert(resource);
+            return Ok(response);
+        }
+        CallOutcome::NotSent(cause) => {
+            metadata.push(("cause", cause.as_str()));
+            let topic = if cause == NotSentCause::NotSubscribed {
+                format!(" {}", call.topic(device))
+            } else {
+                String::new()
+            };
+            (Code::FailedPrecondition, "NOT_SENT", format!("call {id} was not sent: {cause}{topic}"))
+        }
+        CallOutcome::Unknown => {
+            let answer = if call.expects_reply { "reply" } else { "acknowledgement" };
+            let message = format!("call {id} got no {answer} in time; the device may have executed it");
+            (Code::DeadlineExceeded, "NO_REPLY", message)
+        }
+    };
+    Err(FailedAfterChange(resource).mark(with_metadata(code, &message, reason, &metadata)))
+}
+
 impl CommandService for CommandApi {
+    async fn call(&self, request: Request<pb::CallDeviceRequest>) -> Result<Response<pb::Command>, Status> {
+        let (call, request) = accept(request)?;
+        let device = self.backend.catalog.read(|catalog| called_device(catalog, &request))?;
+        let timeout_s = Some(at_most("timeout_s", request.timeout_s, TIMEOUT_MAX_S)?)
+            .filter(|it| *it > 0)
+            .unwrap_or(TIMEOUT_DEFAULT_S);
+        let id = CommandId(call.repeatable_number(device.as_str()));
+        let command = MailboxCommand {
+            subtopic: subtopic("subtopic", &request.subtopic).map_err(ApiError::from)?.map(Into::into),
+            expects_reply: !request.no_reply,
+            ..MailboxCommand::call(id, checked_payload(request.payload)?, clock::now(), timeout_s)
+        };
+        let _waiting = self.waiting_calls.try_acquire().map_err(|_| {
+            Status::resource_exhausted(format!("{WAITING_CALLS_MAX} calls are already waiting on this node"))
+        })?;
+        let wait = Duration::from_secs(timeout_s.into()) + CALL_GRACE;
+        let ended = self.backend.catalog_for(&call).call_device(&device, command, wait).await;
+        call_response(&device, &*ended.map_err(ApiError::from)?)
+    }
+
     async fn send(&self, request: Request<pb::SendCommandRequest>) -> Result<Response<pb::Command>, Status> {
         let (call, request) = accept(request)?;
-        let (device, bytes) = (DeviceId::new(&request.device_id), request.payload.len());
-        if bytes > PAYLOAD_BYTES_MAX {
-            let rule = format!("must have at most {PAYLOAD_BYTES_MAX} bytes (got {bytes})");
-            return Err(ApiError::from(FieldViolation::new("payload", rule)).into());
-        }
+        let (device, payload) = (DeviceId::new(&request.device_id), checked_payload(request.payload)?);
         let lifetime_s = Some(at_most("expires_in_s", request.expires_in_s, LIFETIME_MAX_S)?)
             .filter(|it| *it > 0)
             .unwrap_or(LIFETIME_DEFAULT_S);
         // A retry with the same idempotency key gets the same ID, which the catalog deduplicates.
         let id = CommandId(call.repeatable_number(device.as_str()));
+        let keeps_long_reply = request.expect_reply && self.backend.catalog.supports(Feature::CALLS);
         let command = MailboxCommand {
+            kind: if keeps_long_reply { CommandKind::LongReply } else { CommandKind::ShortReply },
             subtopic: subtopic("subtopic", &request.subtopic).map_err(ApiError::from)?.map(Into::into),
             key: request.key.into(),
             expects_reply: request.expect_reply,
             attempts_max: request.max_attempts,
-            ..MailboxCommand::new(id, request.payload, clock::now(), lifetime_s)
+            ..MailboxCommand::new(id, payload, clock::now(), lifetime_s)
         };
         let sent = self
             .backend
@@ -111,7 +194,9 @@ impl CommandService for CommandApi {
             let device = &catalog.require_device(&request.device_id).map_err(ApiError::from)?.id;
             let newest = catalog.commands_of(device).iter().rev().take(LISTED_MAX);
             Ok(Response::new(pb::ListCommandsResponse {
-                commands: newest.map(|it| to_pb(device, it)).collect(),
+                commands: newest
+                    .map(|it| to_pb(device, &it.with_reply_up_to(SHORT_REPLY_BYTES_MAX)))
+                    .collect(),
             }))
         })
     }

@@ -15,9 +15,10 @@ use super::error::SsoError;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Each role comes before the roles that it includes.
-const ROLES_BY_RANK: [Role; 7] = [
+const ROLES_BY_RANK: [Role; 8] = [
     Role::Administrator,
     Role::Editor,
+    Role::Operator,
     Role::Reader,
     Role::Viewer,
     Role::Auditor,
@@ -63,6 +64,9 @@ pub fn roles(claims: &Claims, mappings: &[RoleMapping]) -> (Vec<Role>, Vec<Folde
         ROLES_BY_RANK.into_iter().filter(|role| matching.iter().any(|it| it.role == Some(*role))).collect();
     match global.first() {
         Some(Role::Administrator | Role::Editor) => global.truncate(1),
+        Some(Role::Operator) => {
+            global.retain(|role| !matches!(role, Role::Reader | Role::Viewer | Role::Auditor))
+        }
         Some(Role::Reader) => global.retain(|role| !matches!(role, Role::Viewer | Role::Auditor)),
         Some(Role::Viewer) => global.retain(|role| *role != Role::Auditor),
         _ => {}

@@ -119,6 +119,8 @@ pub enum TokenRole {
     Viewer,
     /// Read-only access, including messages, twins, commands, rollouts and traces
     Reader,
+    /// As reader, and call, command or configure single devices
+    Operator,
     /// Read, change and publish
     Editor,
     /// Full access, including tokens. In a folder: editor permissions, plus disconnecting clients

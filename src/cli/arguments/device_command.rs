@@ -7,9 +7,16 @@ use clap::{Args, Subcommand};
 use super::rollout::BulkTarget;
 use crate::period;
 
-/// Send commands to devices and track their delivery
+/// Call devices, or send them commands and track their delivery
 #[derive(Subcommand, Clone, Debug)]
 pub enum MailboxAction {
+    /// Call a connected device and print its reply. A call is never queued or resent
+    #[command(after_help = "Examples:\n  \
+        rookery command call pump-1 --subtopic selftest\n  \
+        rookery command call pump-1 -m start --no-reply\n\n\
+        Exit codes: 0 success, 4 not sent, 5 unknown whether the device has acted, 6 the device reported a failure or \
+        its reply is incomplete. After any other exit code, nothing was sent.")]
+    Call(CallToMake),
     /// Send a command. It is queued until the device subscribes to its commands, even with a clean session
     #[command(after_help = "Examples:\n  \
         rookery command send pump-1 -m reboot --max-attempts 1 --expires 24h\n  \
@@ -31,6 +38,28 @@ pub enum MailboxAction {
     },
     /// Cancel a command that the device has not acknowledged
     Cancel(NamedCommand),
+}
+
+/// A new call.
+#[derive(Args, Clone, Debug)]
+pub struct CallToMake {
+    /// Device name or ID
+    pub device: String,
+    /// Payload, up to 64 KiB [default: empty]
+    #[arg(short, long, value_name = "PAYLOAD", conflicts_with = "file")]
+    pub message: Option<String>,
+    /// Read the payload from a file; `-` reads standard input
+    #[arg(short, long, value_name = "PATH")]
+    pub file: Option<PathBuf>,
+    /// Topic levels between $devices/ID/commands/ and the command ID
+    #[arg(long)]
+    pub subtopic: Option<String>,
+    /// How long to wait for the reply, up to 25s. For longer work, use `command send --reply --wait`
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = period::call)]
+    pub timeout: u32,
+    /// For firmware that never replies: add no ID to the topic, and wait only for the PUBACK
+    #[arg(long)]
+    pub no_reply: bool,
 }
 
 /// A new command.

@@ -46,7 +46,10 @@ impl Client {
     /// Whether the token may read the resources of every folder.
     pub async fn reads_all_folders(&mut self) -> Result<bool, CliError> {
         let role = self.caller().await?.token.as_ref().map(pb::Token::role);
-        Ok(matches!(role, Some(Role::Auditor | Role::Viewer | Role::Reader | Role::Editor | Role::Admin)))
+        Ok(matches!(
+            role,
+            Some(Role::Auditor | Role::Viewer | Role::Reader | Role::Operator | Role::Editor | Role::Admin)
+        ))
     }
 
     /// The non-empty folders that the token may read.

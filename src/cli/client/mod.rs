@@ -111,6 +111,8 @@ pub struct Client {
     /// The type of the device that this command creates.
     pub new_device_type: DeviceType,
     attempts: u32,
+    /// Whether an attempt of the latest call ended without saying that it had no effect.
+    may_have_applied: bool,
     /// The ID to request for the resource that this command creates.
     resource_id: Option<MetadataValue<Ascii>>,
     /// The kind of resource and the value last used as an ID, to explain a failure.
@@ -159,6 +161,7 @@ impl Client {
             sends_generated_passwords: false,
             new_device_type: DeviceType::Device,
             attempts: arguments.retry,
+            may_have_applied: false,
             resource_id: None,
             literal_id: None,
             pool: descriptors(),
@@ -217,6 +220,7 @@ impl Client {
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
         let key = idempotency_key();
         let mut backoff = RETRY;
+        self.may_have_applied = false;
         for attempt in 1.. {
             match self.attempt(&method, &path, message.clone(), &key).await {
                 Err(error) if is_retryable(&error) && attempt < self.attempts => {
@@ -229,6 +233,11 @@ impl Client {
             }
         }
         unreachable!("the attempts are counted from 1, and the last one returns")
+    }
+
+    /// Whether the latest [`Self::call`] may have taken effect although it failed.
+    pub fn may_have_applied(&self) -> bool {
+        self.may_have_applied
     }
 
     /// Calls a method that answers with a stream. Not retried: the caller has seen a part of it already.
@@ -318,7 +327,10 @@ impl Client {
                 }
                 Ok(answer.into_inner())
             }
-            Err(status) => Err(self.failed(status)),
+            Err(status) => {
+                self.may_have_applied |= !is_rejection(&status);
+                Err(self.failed(status))
+            }
         }
     }
 
@@ -389,6 +401,20 @@ impl AnswerStream {
     pub async fn next(&mut self) -> Result<Option<DynamicMessage>, CliError> {
         Ok(self.0.message().await?)
     }
+}
+
+/// Whether the server has said that a call had no effect.
+fn is_rejection(status: &Status) -> bool {
+    let is_unsettled = matches!(
+        status.code(),
+        Code::Unavailable
+            | Code::DeadlineExceeded
+            | Code::Cancelled
+            | Code::Unknown
+            | Code::Internal
+            | Code::DataLoss
+    );
+    !is_unsettled && std::error::Error::source(status).is_none()
 }
 
 /// Whether the error is transient, so that a retry may succeed.

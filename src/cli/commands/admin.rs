@@ -192,6 +192,7 @@ fn role_name(role: TokenRole) -> &'static str {
     match role {
         TokenRole::Viewer => "VIEWER",
         TokenRole::Reader => "READER",
+        TokenRole::Operator => "OPERATOR",
         TokenRole::Editor => "EDITOR",
         TokenRole::Admin => "ADMIN",
         TokenRole::Auditor => "AUDITOR",

@@ -25,7 +25,7 @@ use crate::output::value::{Spelling, Value};
 use crate::output::{note, print_object};
 use crate::resource::{DEVICE, entries, typed};
 
-const COMMANDS: &str = "rookery.devices.v1.CommandService";
+pub(super) const COMMANDS: &str = "rookery.devices.v1.CommandService";
 
 /// Maximum long-poll time of one call. Must be below the client's call timeout.
 const WAIT_MAX_S: u64 = 25;
@@ -47,9 +47,10 @@ const COLUMNS: &[Column] = &[
 impl CommandContext {
     pub async fn device_command(&mut self, command: &MailboxAction) -> Result<(), CliError> {
         match command {
+            MailboxAction::Call(arguments) => self.call_device(arguments).await,
             MailboxAction::Send(arguments) => {
                 arguments.bulk.check().unwrap_or_else(|error| error.exit());
-                let payload = payload_of(arguments)?;
+                let payload = payload_of(arguments.message.as_deref(), arguments.file.as_deref())?;
                 if let Some(selection) = arguments.bulk.selection() {
                     let spec = rollout_spec(arguments, &payload);
                     return self
@@ -86,7 +87,7 @@ impl CommandContext {
         }
     }
 
-    async fn device_id(&mut self, name_or_id: &str) -> Result<String, CliError> {
+    pub(super) async fn device_id(&mut self, name_or_id: &str) -> Result<String, CliError> {
         DEVICE.id_of(&mut self.client, &Reference::Either(name_or_id.to_owned())).await
     }
 
@@ -141,8 +142,8 @@ impl CommandContext {
         let pb::Command { id, device_id, status, done, failure_reason, .. } = typed(&answer)?;
         let failure = match status.as_str() {
             _ if !done => format!(
-                "command {id} has not finished yet ({status}) and remains active: rookery command get \
-                 {device_id} {id}"
+                "command {id} is still pending ({status}), so the device can still execute it. Follow it with \
+                 `rookery command get {device_id} {id}`, or withdraw it with `rookery command cancel {device_id} {id}`"
             ),
             "sent" | "delivered" | "succeeded" => return Ok(()),
             _ if failure_reason.is_empty() => format!("command {id} finished with status {status}"),
@@ -166,7 +167,7 @@ impl CommandContext {
         }
     }
 
-    fn print_command(&self, answer: &DynamicMessage) -> Result<(), CliError> {
+    pub(super) fn print_command(&self, answer: &DynamicMessage) -> Result<(), CliError> {
         let shown = match self.format {
             Format::Text => as_text_output(answer)?,
             _ => Value::facts_with_nulls(answer, self.format.spelling())?,
@@ -175,15 +176,15 @@ impl CommandContext {
     }
 }
 
-fn payload_of(arguments: &CommandToSend) -> Result<Vec<u8>, CliError> {
-    Ok(match arguments.file.as_deref() {
+pub(super) fn payload_of(message: Option<&str>, path: Option<&Path>) -> Result<Vec<u8>, CliError> {
+    Ok(match path {
         Some(path) if path == Path::new("-") => {
             read_payload(io::stdin()).map_err(|error| CliError::Stream { stream: "standard input", error })?
         }
         Some(path) => {
             File::open(file::expand(path)).and_then(read_payload).map_err(CliError::reading(path))?
         }
-        None => arguments.message.clone().unwrap_or_default().into_bytes(),
+        None => message.unwrap_or_default().into(),
     })
 }
 
@@ -231,7 +232,17 @@ fn as_text_output(answer: &DynamicMessage) -> Result<Value, CliError> {
             shown.push(name, value.clone());
         }
     }
-    for (name, bytes) in [("payload", &command.payload), ("reply", &command.reply)] {
+    if command.call {
+        shown.push("call", Value::Bool(true));
+    }
+    let parts = [
+        ("payload", &command.payload, command.payload_bytes),
+        ("reply", &command.reply, command.reply_bytes),
+    ];
+    for (name, bytes, whole_bytes) in parts {
+        if bytes.len() < whole_bytes as usize {
+            shown.push_text(&format!("{name}_truncated"), &format!("{} of {whole_bytes} bytes", bytes.len()));
+        }
         match as_text(bytes) {
             Some("") => {}
             Some(text) => shown.push_text(name, text),

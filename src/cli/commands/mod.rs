@@ -4,7 +4,8 @@
 //! folders to tables, and [`protection`] asks before far-reaching changes. Then, by subject:
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
-//! * device management: [`twin`], [`device_command`], [`rollout`] with its [`rollout_texts`], [`search`];
+//! * device management: [`twin`], [`device_command`], [`device_call`], [`rollout`] with its [`rollout_texts`],
+//!   [`search`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
 //!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
@@ -24,6 +25,7 @@ pub mod cluster;
 pub(crate) mod context;
 pub mod credential;
 pub mod device;
+mod device_call;
 mod device_command;
 pub mod export;
 mod folder_column;

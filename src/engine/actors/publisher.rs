@@ -21,7 +21,7 @@ use crate::actors::routing::lookup;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{Catalog, Command, MailboxChange, Rejection};
-use crate::domain::device_command::{CommandId, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
+use crate::domain::device_command::{CommandId, CommandKind, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
 use crate::domain::kind::Kind;
 use crate::domain::label_source::LabelSource;
 use crate::domain::placement::home_of_message;
@@ -302,7 +302,10 @@ async fn to_mailbox(
             Ok(Some(PublishReceipt { is_delivered: command.attempts > 0, is_stored: true }))
         }
         (Some(MailboxUse::Reply(id, has_failed)), Some(device)) => {
-            let change = MailboxChange::reply(device.clone(), (id, has_failed), payload, clock::now());
+            let kind = environment.catalog.read(|it| it.require_command(device, id).map(|it| it.kind));
+            let step =
+                environment.catalog.reply_step(kind.unwrap_or(CommandKind::ShortReply), payload, has_failed);
+            let change = MailboxChange { device: device.clone(), id, at: clock::now(), step };
             environment
                 .catalog
                 .make(&Command::ChangeMailbox(change))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::address::DEVICES;
+use super::device_call::NotSentCause;
 use super::id::DeviceId;
 use super::session::SessionId;
 use super::timestamp::Timestamp;
@@ -19,8 +20,10 @@ pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
 pub const LIFETIME_DEFAULT_S: u32 = 60 * 60;
 /// The maximum lifetime of a command, in seconds.
 pub const LIFETIME_MAX_S: u32 = 30 * 24 * 60 * 60;
-/// Replies are truncated to this size.
-pub const REPLY_BYTES_MAX: usize = 4 * 1024;
+/// The part of a reply that lists, lifecycle events and the commands of a whole fleet keep.
+pub const SHORT_REPLY_BYTES_MAX: usize = 4 * 1024;
+/// The part of a reply that a call or a single command keeps.
+pub const LONG_REPLY_BYTES_MAX: usize = 64 * 1024;
 /// The size of the displayed payload prefix. A finished command keeps only this prefix.
 pub const SHOWN_BYTES_MAX: usize = 1024;
 
@@ -98,6 +101,27 @@ impl CommandStatus {
     }
 }
 
+/// How a command is delivered, and how much of its reply is kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CommandKind {
+    /// Keeps a short reply, because a rollout collects one from every device.
+    ShortReply,
+    /// Keeps a long reply.
+    LongReply,
+    /// Keeps a long reply, and never waits in the mailbox. See [`super::device_call`].
+    Call,
+}
+
+impl CommandKind {
+    /// The size to which the reply is truncated.
+    pub const fn reply_bytes_max(self) -> usize {
+        match self {
+            Self::ShortReply => SHORT_REPLY_BYTES_MAX,
+            Self::LongReply | Self::Call => LONG_REPLY_BYTES_MAX,
+        }
+    }
+}
+
 /// The connection that a command is assigned to, until that connection reports the result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandCarrier {
@@ -110,11 +134,14 @@ pub struct CommandCarrier {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MailboxCommand {
     pub id: CommandId,
+    pub kind: CommandKind,
     /// The topic levels after `commands/`.
     pub subtopic: Option<Box<str>>,
     /// A newer command with the same key cancels this command while it is waiting. Empty means no key.
     pub key: Box<str>,
     pub payload: Bytes,
+    /// The size of a payload that has been truncated; otherwise 0. Not recorded before format 11.
+    pub original_payload_bytes: u32,
     /// The properties, in MQTT 5 encoding.
     pub properties: Box<[u8]>,
     /// Whether the command finishes only when the device replies.
@@ -142,20 +169,37 @@ pub struct MailboxCommand {
 /// Details of how a command finished, in addition to its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandEnding {
-    /// The reply, truncated to [`REPLY_BYTES_MAX`]; never empty.
-    Reply(Box<[u8]>),
+    /// The reply, unless the device sent an empty one.
+    Reply(CommandReply),
     /// The newer command that replaces this one. An in-flight command is canceled only if it is not acknowledged.
     ReplacedBy(CommandId),
     /// The error code of the device's PUBACK.
     Rejected(Reason),
     /// The last permitted attempt was not acknowledged.
     OutOfAttempts,
+    /// The device never receives this call.
+    NotSent(NotSentCause),
 }
 
-impl CommandEnding {
-    /// `None` for an empty reply.
-    pub fn of_reply(reply: &[u8]) -> Option<Box<Self>> {
-        (!reply.is_empty()).then(|| Box::new(Self::Reply(reply.into())))
+/// A device's reply to a command.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CommandReply {
+    /// The reply, or its beginning.
+    pub kept: Bytes,
+    /// The size of the whole reply; 0 before format 11.
+    pub original_bytes: u32,
+}
+
+impl CommandReply {
+    /// Copies up to `bytes_max` bytes of a reply.
+    pub fn new(reply: &[u8], bytes_max: usize) -> Self {
+        let kept = Bytes::copy_from_slice(&reply[..reply.len().min(bytes_max)]);
+        Self { kept, original_bytes: u32::try_from(reply.len()).unwrap_or(u32::MAX) }
+    }
+
+    /// `None` for an empty reply, which needs no memory.
+    pub fn into_ending(self) -> Option<Box<CommandEnding>> {
+        (self != Self::default()).then(|| Box::new(CommandEnding::Reply(self)))
     }
 }
 
@@ -164,9 +208,11 @@ impl MailboxCommand {
     pub fn new(id: CommandId, payload: Bytes, now: Timestamp, lifetime_s: u32) -> Self {
         Self {
             id,
+            kind: CommandKind::ShortReply,
             subtopic: None,
             key: Box::default(),
             payload,
+            original_payload_bytes: 0,
             properties: Box::default(),
             expects_reply: false,
             created_at: now,
@@ -184,7 +230,25 @@ impl MailboxCommand {
 
     /// The truncated reply; empty if there is none.
     pub fn reply(&self) -> &[u8] {
-        if let Some(CommandEnding::Reply(reply)) = self.ending.as_deref() { reply } else { &[] }
+        if let Some(CommandEnding::Reply(reply)) = self.ending.as_deref() { &reply.kept } else { &[] }
+    }
+
+    /// The size of the whole reply; `None` without a reply, and before format 11.
+    pub fn original_reply_bytes(&self) -> Option<u32> {
+        let CommandEnding::Reply(reply) = self.ending.as_deref()? else { return None };
+        Some(reply.original_bytes).filter(|bytes| *bytes > 0)
+    }
+
+    /// A copy that keeps at most `bytes_max` bytes of the reply.
+    #[must_use]
+    pub fn with_reply_up_to(self: &Arc<Self>, bytes_max: usize) -> Arc<Self> {
+        let mut command = Arc::clone(self);
+        if self.reply().len() > bytes_max
+            && let Some(CommandEnding::Reply(reply)) = Arc::make_mut(&mut command).ending.as_deref_mut()
+        {
+            reply.kept = Bytes::copy_from_slice(&reply.kept[..bytes_max]);
+        }
+        command
     }
 
     /// The newer command that canceled this one.
@@ -203,6 +267,7 @@ impl MailboxCommand {
                 "attempt {0} of {0} was not acknowledged; the device may have executed the command",
                 self.attempts_max
             )),
+            CommandEnding::NotSent(cause) => Some(format!("not sent: {cause}")),
             CommandEnding::Reply(_) | CommandEnding::ReplacedBy(_) => None,
         }
     }
@@ -265,7 +330,8 @@ impl MailboxCommand {
         match self.carrier.take().map(|carrier| carrier.qos) {
             None => {}
             Some(QoS::AtMostOnce) if self.expects_reply => {}
-            Some(QoS::AtMostOnce) => self.finish(CommandStatus::Sent, at),
+            // The caller of a call is told `sent` only if the connection has reported the write.
+            Some(QoS::AtMostOnce) if !self.is_call() => self.finish(CommandStatus::Sent, at),
             Some(_) => self.requeue(at),
         }
     }

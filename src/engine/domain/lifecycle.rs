@@ -154,6 +154,10 @@ struct CommandFields<'a> {
     expires_time: String,
     /// In base64.
     reply: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reply_bytes: Option<u32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    call: bool,
     replaced_by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure_reason: Option<String>,
@@ -172,6 +176,8 @@ impl<'a> CommandFields<'a> {
             delivered_time: command.delivered_at.map(Timestamp::rfc3339),
             expires_time: command.expires_at.rfc3339(),
             reply: STANDARD.encode(command.reply()),
+            reply_bytes: command.original_reply_bytes(),
+            call: command.is_call(),
             replaced_by: command.replaced_by().map(|id| id.to_string()).unwrap_or_default(),
             failure_reason: command.failure_reason(),
             subtopic: command.subtopic.as_deref().unwrap_or_default(),

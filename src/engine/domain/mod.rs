@@ -16,8 +16,8 @@
 //!   [`log_options`], [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
 //! * silent devices: the [`listening_clock`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
-//! * device management: [`device_command`], [`twin`], the thresholds of [`silent_after`], and provisioning by a CA
-//!   ([`authority`], [`device_naming`]), with the [`revocation`] of its certificates;
+//! * device management: [`device_command`], [`device_call`], [`twin`], the thresholds of [`silent_after`], and
+//!   provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its certificates;
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`] and a [`topic_list`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
@@ -79,6 +79,7 @@ pub mod certificate_text;
 pub mod claims;
 pub mod credential;
 mod der;
+pub mod device_call;
 pub mod device_command;
 pub mod device_naming;
 pub mod device_type;

@@ -29,6 +29,8 @@ pub enum Role {
     Administrator,
     /// Reads what a viewer reads, and messages. From format 7 on.
     Reader,
+    /// A reader who can also send commands and configs to single devices.
+    Operator,
 }
 
 /// The permission that an API call requires.
@@ -40,6 +42,8 @@ pub enum ApiAction {
     Read,
     /// Reads payloads without consuming them: messages, twins, commands, rollouts and traces.
     ReadMessages,
+    /// Calls one device, or changes its commands or its twin.
+    Operate,
     /// Publishes on behalf of a device.
     PublishAsDevice,
     /// Publishes on behalf of a registry.
@@ -56,6 +60,7 @@ impl Role {
             Self::Auditor => matches!(action, ApiAction::Inspect),
             Self::Viewer => matches!(action, ApiAction::Inspect | ApiAction::Read),
             Self::Reader => matches!(action, ApiAction::Inspect | ApiAction::Read | ApiAction::ReadMessages),
+            Self::Operator => Self::Reader.allows(action) || matches!(action, ApiAction::Operate),
             Self::DeviceWriter => matches!(action, ApiAction::PublishAsDevice),
             Self::RegistryWriter => matches!(action, ApiAction::PublishAsRegistry),
             Self::Editor => !matches!(action, ApiAction::Administer),
@@ -71,6 +76,7 @@ impl ApiAction {
             Self::Inspect => Role::Auditor,
             Self::Read => Role::Viewer,
             Self::ReadMessages => Role::Reader,
+            Self::Operate => Role::Operator,
             Self::PublishAsDevice => Role::DeviceWriter,
             Self::PublishAsRegistry => Role::RegistryWriter,
             Self::Change => Role::Editor,
@@ -85,6 +91,7 @@ impl fmt::Display for Role {
             Self::Auditor => "auditor",
             Self::Viewer => "viewer",
             Self::Reader => "reader",
+            Self::Operator => "operator",
             Self::DeviceWriter => "device-writer",
             Self::RegistryWriter => "registry-writer",
             Self::Editor => "editor",
@@ -183,6 +190,11 @@ impl ApiToken {
         self.role.iter().chain(self.sso.iter().flat_map(|sso| &sso.additional_roles)).copied()
     }
 
+    /// Whether the token has exactly this role, globally or in some folder.
+    pub fn has_role(&self, role: Role) -> bool {
+        self.global_roles().chain(self.grants.iter().map(|grant| grant.role)).any(|it| it == role)
+    }
+
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
@@ -252,10 +264,11 @@ impl fmt::Debug for ApiToken {
 mod tests {
     use super::*;
 
-    const ACTIONS: [ApiAction; 7] = [
+    const ACTIONS: [ApiAction; 8] = [
         ApiAction::Inspect,
         ApiAction::Read,
         ApiAction::ReadMessages,
+        ApiAction::Operate,
         ApiAction::PublishAsDevice,
         ApiAction::PublishAsRegistry,
         ApiAction::Change,

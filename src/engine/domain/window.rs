@@ -79,7 +79,7 @@ enum Stage<F> {
 #[derive(Debug)]
 pub struct Window<F> {
     /// Unfinished exchanges, sorted by how soon `next_packet_identifier` wraps around to their identifier. This is the
-    /// send order, unless an exchange stays open through a full cycle of identifiers.
+    /// send order, except for keyed messages and for exchanges that stay open through a full cycle of identifiers.
     in_flight: VecDeque<InFlight<F>>,
     waiting: VecDeque<(F, usize)>,
     bytes: usize,
@@ -193,10 +193,41 @@ impl<F: WindowMessage> Window<F> {
         packet_identifier
     }
 
+    /// Starts a message whose packet identifier derives from `key`, so that it is the same on every connection. If that
+    /// identifier is in use, takes the next free one. The caller must have checked that the window has room.
+    pub fn start_keyed(&mut self, key: u64, frame: F, bytes: usize, tick: u32) -> u16 {
+        let mut packet_identifier = self.identifier_of(key);
+        let position = loop {
+            match self.search(packet_identifier) {
+                Ok(_) => packet_identifier = self.identifier_after(packet_identifier),
+                Err(position) => break position,
+            }
+        };
+        let stage = Stage::Sent(frame, bytes);
+        self.in_flight
+            .insert(position, InFlight { packet_identifier, first_sent_tick: tick, sent_tick: tick, stage });
+        self.bytes += bytes;
+        packet_identifier
+    }
+
+    /// For how many ticks the identifier of `key` has been in use; `None` if it is free.
+    pub fn identifier_busy_ticks(&self, key: u64, tick: u32) -> Option<u32> {
+        let position = self.position(self.identifier_of(key))?;
+        Some(tick.wrapping_sub(self.in_flight[position].first_sent_tick))
+    }
+
+    fn identifier_of(&self, key: u64) -> u16 {
+        let count = u64::from(PACKET_IDENTIFIER_MAX - self.lowest_packet_identifier) + 1;
+        self.lowest_packet_identifier + (key % count) as u16
+    }
+
+    fn identifier_after(&self, identifier: u16) -> u16 {
+        if identifier == PACKET_IDENTIFIER_MAX { self.lowest_packet_identifier } else { identifier + 1 }
+    }
+
     fn take_identifier(&mut self) -> u16 {
         let taken = self.next_packet_identifier;
-        self.next_packet_identifier =
-            if taken == PACKET_IDENTIFIER_MAX { self.lowest_packet_identifier } else { taken + 1 };
+        self.next_packet_identifier = self.identifier_after(taken);
         taken
     }
 
@@ -244,14 +275,14 @@ impl<F: WindowMessage> Window<F> {
     #[inline]
     fn position(&self, packet_identifier: u16) -> Option<usize> {
         let is_first = self.in_flight.front()?.packet_identifier == packet_identifier;
-        if is_first { Some(0) } else { self.search(packet_identifier) }
+        if is_first { Some(0) } else { self.search(packet_identifier).ok() }
     }
 
     #[inline(never)]
-    fn search(&self, packet_identifier: u16) -> Option<usize> {
+    fn search(&self, packet_identifier: u16) -> Result<usize, usize> {
         let distance = |identifier: u16| identifier.wrapping_sub(self.next_packet_identifier);
         let wanted = distance(packet_identifier);
-        self.in_flight.binary_search_by_key(&wanted, |entry| distance(entry.packet_identifier)).ok()
+        self.in_flight.binary_search_by_key(&wanted, |entry| distance(entry.packet_identifier))
     }
 
     /// Moves the next waiting message into the window if there is room, and returns it with its packet identifier.
@@ -367,6 +398,26 @@ mod tests {
         assert_eq!(window.next_to_send(0, &LIMITS), Some((3, &'c')));
         assert_eq!(window.next_to_send(0, &LIMITS), None);
         assert_eq!(window.bytes(), 30);
+    }
+
+    #[test]
+    fn a_key_gives_the_same_identifier_in_every_window_unless_it_is_in_use() {
+        for first in [0, 6, 7, 8, u16::MAX] {
+            let mut window = Window::above(32_768, first);
+            let limits = WindowLimits { in_flight_messages_max: 100, messages_max: 100, bytes_max: 100 };
+            let mut used = vec![window.start_keyed(7, 'a', 1, 0), window.start_keyed(7 + 32_767, 'b', 1, 2)];
+            assert_eq!(used, [32_776, 32_777]);
+            assert_eq!([7, 8, 9].map(|key| window.identifier_busy_ticks(key, 5)), [Some(5), Some(3), None]);
+            for _ in 0..12 {
+                let Offer::Send(identifier) = window.offer(|| 'c', 1, 0, &limits) else {
+                    panic!("there is room")
+                };
+                assert!(!used.contains(&identifier), "{identifier} from {first}");
+                used.push(identifier);
+            }
+            used.into_iter().for_each(|it| window.answered(it, Answer::Acknowledged).expect("it has QoS 1"));
+            assert_eq!((window.in_flight_messages(), window.bytes()), (0, 0));
+        }
     }
 
     #[test]

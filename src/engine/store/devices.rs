@@ -9,7 +9,7 @@ use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use crate::clock;
 use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome};
-use crate::domain::device_command::{CommandId, MailboxCommand};
+use crate::domain::device_command::{CommandId, CommandKind, CommandReply, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::token::ApiToken;
 
@@ -28,16 +28,51 @@ impl CatalogHandle {
         }
     }
 
-    /// Proposes a change to a device command, without waiting. See [`Self::set_permanent_async`] for `on_done`. Status
-    /// reports may use the disk reserve, so that commands can finish on a nearly full disk.
+    /// Makes a call, or joins the one with its ID, and waits for it to finish. Returns its latest state, which is
+    /// pending if `at_most` has passed or the device was deleted.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the call was not accepted, or if that is unknown.
+    pub async fn call_device(
+        &self,
+        device: &DeviceId,
+        call: MailboxCommand,
+        at_most: Duration,
+    ) -> Result<Arc<MailboxCommand>, StoreError> {
+        let (begun, id) = (clock::monotonic(), call.id);
+        let ended = self.waits().commands.wait(id);
+        let find = || self.read(|catalog| catalog.require_command(device, id).ok().cloned());
+        let accepted = match find() {
+            Some(first) => first,
+            None => self.change_command(MailboxChange::send(device.clone(), call)).await?,
+        };
+        if accepted.is_done() {
+            return Ok(accepted);
+        }
+        let finished = tokio::time::timeout(at_most.saturating_sub(begun.elapsed()), ended).await;
+        Ok(finished.ok().flatten().or_else(find).unwrap_or(accepted))
+    }
+
+    /// The report of a device's reply, truncated to what a command of this kind keeps.
+    pub fn reply_step(&self, kind: CommandKind, payload: &[u8], has_failed: bool) -> MailboxStep {
+        let mut reply = CommandReply::new(payload, kind.reply_bytes_max());
+        if !self.supports(Feature::CALLS) {
+            reply.original_bytes = 0;
+        }
+        MailboxStep::Replied(reply, has_failed)
+    }
+
+    /// Proposes a change to a device command, without waiting. See [`Self::set_permanent_async`] for
+    /// `on_done`. Status reports may use the disk reserve, so that commands can finish on a nearly full disk.
     pub fn change_mailbox_async(
         &self,
         change: MailboxChange,
+        urgency: Urgency,
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
         match change.step {
-            MailboxStep::Send(_) => self.submit(&Command::ChangeMailbox(change), Urgency::Immediate, on_done),
-            _ => self.submit_essential(&Command::ChangeMailbox(change), Urgency::Background, |result| {
+            MailboxStep::Send(_) => self.submit(&Command::ChangeMailbox(change), urgency, on_done),
+            _ => self.submit_essential(&Command::ChangeMailbox(change), urgency, |result| {
                 on_done(result.map(drop))
             }),
         }

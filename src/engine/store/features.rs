@@ -83,4 +83,8 @@ impl Feature {
     pub const APPLY_EXCEPTIONS: Self = Self::since(FORMAT_11, "kept_labels and --restore-revoked=NAME");
     /// Loading the removed certificates and blocked names of an export.
     pub const EXPORTED_REVOCATIONS: Self = Self::since(FORMAT_11, "revocations in fleet files");
+    /// Calls to devices, and the long replies and reply sizes of commands.
+    pub const CALLS: Self = Self::since(FORMAT_11, "calls to devices");
+    /// The API role `operator`, in tokens and in the role mappings of issuers.
+    pub const OPERATOR_ROLE: Self = Self::since(FORMAT_11, "tokens and logins with the role operator");
 }

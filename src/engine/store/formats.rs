@@ -7,14 +7,19 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::catalog::{Change, Command, ProvisioningChange, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::{
+    Change, Command, IdentityChange, MailboxChange, MailboxStep, ProvisioningChange, UpdateBroker,
+    UpdateRegistry,
+};
+use crate::domain::token::Role;
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_apply, of_settings, of_strictness];
+const CHECKS: &[fn(&Command) -> Option<Feature>] =
+    &[of_apply, of_calls, of_operator_role, of_settings, of_strictness];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -96,4 +101,24 @@ fn of_apply(command: &Command) -> Option<Feature> {
         Command::ChangeOnboarding(_, ProvisioningChange::Block(_)) => Some(Feature::EXPORTED_REVOCATIONS),
         _ => None,
     }
+}
+
+/// The previous release would treat a call as a command, and deliver it later.
+fn of_calls(command: &Command) -> Option<Feature> {
+    let Command::ChangeMailbox(MailboxChange { step: MailboxStep::Send(sent), .. }) = command else {
+        return None;
+    };
+    sent.is_call().then_some(Feature::CALLS)
+}
+
+/// The previous release cannot decode the role.
+fn of_operator_role(command: &Command) -> Option<Feature> {
+    let has_operator = match command {
+        Command::CreateToken(new) => new.token.has_role(Role::Operator),
+        Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) => {
+            issuer.sso.as_ref().is_some_and(|sso| sso.gives_role(Role::Operator))
+        }
+        _ => false,
+    };
+    has_operator.then_some(Feature::OPERATOR_ROLE)
 }

@@ -30,10 +30,11 @@ use super::endpoint;
 const LIST_ENTRIES_MAX: usize = 256;
 /// Every login requests these scopes.
 const STANDARD_SCOPES: [&str; 3] = ["openid", "profile", "email"];
-const ROLES: [Role; 7] = [
+const ROLES: [Role; 8] = [
     Role::Auditor,
     Role::Viewer,
     Role::Reader,
+    Role::Operator,
     Role::DeviceWriter,
     Role::RegistryWriter,
     Role::Editor,

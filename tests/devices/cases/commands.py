@@ -123,7 +123,7 @@ def failure_before_the_puback(stage):
     device.message(b"ask")
     device.publish(reply, topic=f"$me/device/events/replies/{command['id']}/failed")
     failed = fleet.command(command)
-    same((standing(failed), failed["reply"]), (("failed", True, 1), reply[: 4 * KIB]))
+    same((standing(failed), failed["reply"]), (("failed", True, 1), reply))
     backend.until_got(reply)
     marker = fleet.send(b"marker")
     device.acknowledge(b"ask")

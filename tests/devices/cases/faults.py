@@ -21,15 +21,16 @@ from nodes import cluster
 from paho.mqtt.client import MQTT_ERR_SUCCESS
 from peers import VERSIONS
 from plant import DEVICES
-from rest import FAILED_PRECONDITION, NOT_FOUND, OK, Api, encoded
+from rest import DEADLINE_EXCEEDED, FAILED_PRECONDITION, NOT_FOUND, OK, Api, encoded
 from stage import HOST, PATIENCE_S, same
+
+from cases.calls import outcome_of
 
 KEPT = 20
 # A command is sent only when all but so many before it were seen done, so that none is forgotten unseen.
 WINDOW = KEPT // 2 - 1
 # Each device gets so many at least, however little the faults let through.
 COMMANDS_MIN = 10
-DEADLINE_EXCEEDED = 4
 
 
 class Run:
@@ -172,19 +173,64 @@ class Sleeper:
             self.wake()
 
 
-def no_promise_is_broken(stage):
+class Caller:
+    """Calls one device through any node, and retries each call with its key until the outcome is known."""
+
+    def __init__(self, run, device):
+        self.run, self.device, self.dice = run, device, run.dice(f"caller {device}")
+        self.apis, self.outcomes, self.received = [Api(node, timeout=5) for node in run.nodes], [], []
+
+    def work(self):
+        while not self.run.calm.is_set() or "succeeded" not in self.outcomes[-1:]:
+            payload, answer = b"%d" % len(self.outcomes), None
+            body = {"payload": encoded(payload), "timeoutS": 2, "noReply": self.dice.random() < 0.2}
+            while not answer or (answer[0] == DEADLINE_EXCEEDED and "NO_REPLY" not in answer[1]):
+                assert not self.run.over.wait(0.05), f"no outcome for {body}"
+                path, key = f"devices/{self.device}/commands:call", {"idempotency-key": payload.decode()}
+                answer = self.dice.choice(self.apis).once("POST", path, body, key)
+            self.outcomes.append(outcome_of(*answer))
+            if self.outcomes[-1] == "succeeded":
+                same(decoded(json.loads(answer[1]))["reply"], payload)
+
+    def answer(self):
+        """The device, which keeps moving to other nodes without closing its connection properly."""
+        dice = self.run.dice(f"device {self.device}")
+
+        def on_message(client, _data, message):
+            self.received.append(int(message.payload))
+            if command := message.topic.partition("/commands/")[2]:
+                client.publish(f"$me/device/events/replies/{command}", message.payload, dice.choice([0, 1]))
+
+        while not self.run.over.wait(dice.uniform(0, 0.3)):
+            version, is_kept, end = dice.choice(VERSIONS), dice.random() < 0.5, time.monotonic() + dice.uniform(0.3, 3)
+            client = new_paho(self.device, version, is_kept)
+            client.username_pw_set(self.device, PASSWORD)
+            client.on_connect = lambda it, *_: it.subscribe("$me/device/commands/#", dice.choice([0, 1]))
+            client.on_message = on_message
+            with contextlib.suppress(OSError):
+                client.connect(HOST, dice.choice(self.run.nodes).ports["mqtt"], **session_options(version, is_kept))
+                while time.monotonic() < end and client.loop(0.1) == MQTT_ERR_SUCCESS:
+                    pass
+            if client.socket():
+                client.socket().close()
+
+
+def new_run(stage):
     seed = int(os.environ.get("ROOKERY_DEVICES_SEED", os.environ.get("ROOKERY_TEST_SEED", "1")))
     print(f"ROOKERY_DEVICES_SEED={seed}", flush=True)
-    seconds = int(os.environ.get("ROOKERY_DEVICES_SECONDS", "20"))
-    signal.alarm(signal.alarm(0) + seconds)
     run = Run(cluster(stage), seed)
     Fleet(stage, run.nodes[0])
-    senders = {device: Sender(run, device) for device in DEVICES}
+    return run
+
+
+def under_faults(run, backends, devices):
+    """Runs these functions side by side. The backends end after the faults, and the devices after the backends."""
+    seconds = int(os.environ.get("ROOKERY_DEVICES_SECONDS", "20"))
+    signal.alarm(signal.alarm(0) + seconds)
     # The system ends a node with the thread that has started it, so the threads of the pool stay until all is judged.
-    with ThreadPoolExecutor(2 * len(senders) + 2) as threads:
+    with ThreadPoolExecutor(len(backends) + len(devices) + 2) as threads:
         try:
-            sending = [threads.submit(it.work) for it in senders.values()]
-            waking = [threads.submit(Sleeper(run, device, it).work) for device, it in senders.items()]
+            sending, waking = ([threads.submit(it) for it in group] for group in (backends, devices))
             harming = [threads.submit(run.harm, "often", (1, 3)), threads.submit(run.harm, "seldom", (4, 10))]
             run.calm.wait(seconds)
             run.calm.set()
@@ -196,6 +242,25 @@ def no_promise_is_broken(stage):
         for work in waking:
             work.result()
         same([it.name for it in run.nodes if it.process.poll() is not None], [])
+
+
+def calls_arrive_at_most_once_and_never_after_not_sent(stage):
+    run = new_run(stage)
+    callers = [Caller(run, device) for device in DEVICES]
+    under_faults(run, [it.work for it in callers], [it.answer for it in callers])
+    for caller in callers:
+        print(caller.device, dict(collections.Counter(caller.outcomes)))
+        same([number for number, count in collections.Counter(caller.received).items() if count > 1], [])
+        same([number for number in caller.received if caller.outcomes[number].startswith("NOT_SENT")], [])
+        answered = {number for number, it in enumerate(caller.outcomes) if it in ("succeeded", "delivered")}
+        same(answered - set(caller.received), set())
+
+
+def no_promise_is_broken(stage):
+    run = new_run(stage)
+    senders = {device: Sender(run, device) for device in DEVICES}
+    sleepers = [Sleeper(run, device, it) for device, it in senders.items()]
+    under_faults(run, [it.work for it in senders.values()], [it.work for it in sleepers])
     for device, sender in senders.items():
         ends = {it.number: it for it in sender.history if it.kind == "seen"}.values()
         print(
@@ -203,7 +268,7 @@ def no_promise_is_broken(stage):
         )
         broken = list(violations(sender.history))
         story = "\n".join(map(str, dict.fromkeys(sender.history)))
-        assert not broken, f"{story}\nseed {seed}, {device}: {broken[:10]}"
+        assert not broken, f"{story}\nseed {run.seed}, {device}: {broken[:10]}"
         assert len(sender.ids) >= COMMANDS_MIN
 
 

@@ -97,7 +97,7 @@ rookery.devices.v1.AuthorityService
   EA: Remove Revoke Unblock
   vREA: List
 rookery.devices.v1.CommandService
-  EA: Cancel Send
+  EA: Call Cancel Send
   REA: Get List
 rookery.devices.v1.CredentialService
   EA: DisableDevice EnableDevice
@@ -282,4 +282,21 @@ fn audit_event_types_match_yandex_iot_core() {
     for (path, expected) in cases {
         assert_eq!(Method::of(&format!("/{path}")).event_type, expected);
     }
+}
+
+#[test]
+fn an_operator_adds_only_changes_of_single_devices_to_a_reader_and_only_in_its_folders() {
+    let mut added = Vec::new();
+    for (path, method) in METHODS.iter() {
+        let allows = |token: ApiToken, folder| outcome(&token, method, &request(method, folder)).is_ok();
+        let in_folder = |role, folder| allows(token(None, &[("own", role)]), folder);
+        let globally = |role| allows(token(Some(role), &[]), 2);
+        let adds = in_folder(Role::Operator, 1) != in_folder(Role::Reader, 1);
+        assert_eq!(in_folder(Role::Operator, 2), in_folder(Role::Reader, 2), "{path}");
+        assert_eq!(globally(Role::Operator) != globally(Role::Reader), adds, "{path}");
+        added.extend(adds.then(|| path.trim_start_matches("/rookery.devices.v1.")));
+    }
+    added.sort_unstable();
+    let commands = ["CommandService/Call", "CommandService/Cancel", "CommandService/Send"];
+    assert_eq!(added, [&commands[..], &["TwinService/Resend", "TwinService/Update"]].concat());
 }

@@ -18,10 +18,11 @@ use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::clock;
 use crate::domain::catalog::MailboxChange;
-use crate::domain::device_command::{MailboxUse, PAYLOAD_BYTES_MAX};
+use crate::domain::device_command::{CommandKind, MailboxUse, PAYLOAD_BYTES_MAX, SHORT_REPLY_BYTES_MAX};
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
+use crate::store::Urgency;
 
 impl LiveSession {
     /// Stores a publish as a command, or records it as a reply. `None` if the caller must publish the message normally.
@@ -46,16 +47,27 @@ impl LiveSession {
         // Once the reply is committed, the packet is handled again as an ordinary event, so its PUBACK means that the
         // command's status is on disk. This node may not know the command yet if another node delivered it.
         let is_reported = std::mem::take(&mut self.has_reported_reply);
-        let is_news = environment.catalog.read(|catalog| match catalog.require_command(device, id) {
-            Ok(command) if command.attempts > 0 || command.is_done() => command.awaits_reply(),
-            _ => !is_reported,
-        });
-        if !is_news {
-            return None;
-        }
+        let kind = environment.catalog.read(|catalog| match catalog.require_command(device, id) {
+            Ok(command) if command.attempts > 0 || command.is_done() => {
+                command.awaits_reply().then_some(command.kind)
+            }
+            unsent => (!is_reported).then(|| unsent.map_or(CommandKind::ShortReply, |command| command.kind)),
+        })?;
+        // The long replies of a whole fleet would otherwise fill the node's proposal queue.
+        let bytes = packet.payload.len().min(kind.reply_bytes_max());
+        let reservation = match bytes > SHORT_REPLY_BYTES_MAX {
+            true => match self.reserve_in_store_window(environment, shard, slot, bytes, None) {
+                None => return Some(Flow::Later(PauseReason::StoreWindow)),
+                reservation => reservation,
+            },
+            false => None,
+        };
         self.has_reported_reply = true;
-        let change = MailboxChange::reply(device.clone(), (id, has_failed), packet.payload, clock::now());
-        environment.catalog.change_mailbox_async(change, move |result| {
+        let step = environment.catalog.reply_step(kind, packet.payload, has_failed);
+        let change = MailboxChange { device: device.clone(), id, at: clock::now(), step };
+        let urgency = if kind == CommandKind::Call { Urgency::Immediate } else { Urgency::Background };
+        environment.catalog.change_mailbox_async(change, urgency, move |result| {
+            drop(reservation);
             handle.control(match result {
                 Ok(()) => Control::Resume(slot.into(), PauseReason::CommandReply),
                 Err(error) => Control::Close(slot.into(), CloseReason::NotStored(error.to_string())),
@@ -95,7 +107,7 @@ impl LiveSession {
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, 1, super::publish::storing_max(environment, packet));
         let stored = self.when_stored(environment, (version(shard, slot), packet), route, pending);
-        environment.catalog.change_mailbox_async(change, move |result| {
+        environment.catalog.change_mailbox_async(change, Urgency::Immediate, move |result| {
             drop(reservation);
             handle.control(stored(result));
         });

@@ -71,7 +71,10 @@ impl LiveSession {
         if let Some(alias) = packet.topic_alias.take() {
             topic = match self.topic_aliases.resolve(alias, packet.topic) {
                 Ok(topic) => topic,
-                Err(violation) => return violated(shard, violation),
+                Err(violation) => {
+                    let refused = self.refuse_resent(environment, shard, slot, &packet, violation);
+                    return refused.unwrap_or_else(|| violated(shard, violation));
+                }
             };
             packet.topic = &topic;
         }
@@ -283,24 +286,13 @@ impl LiveSession {
             StoreTurn::Later => return Flow::Later(PauseReason::Remainder),
             StoreTurn::Superseded => return Flow::Continue,
         }
-        let request = StoreRequest {
-            space: &self.space.id,
-            spool: route.queued.as_ref().map(|queued| SpoolRequest {
-                pacing: &environment.spaces.spool_pacing,
-                queues: queued.queue_count,
-                payload_bytes: packet.payload.len(),
-            }),
-            bytes: packet.topic.len() + packet.properties.len() + packet.payload.len(),
-            may_wait: !self.logged.is_forgotten(),
-            is_memory_low: environment.catalog.memory().is_low(),
-        };
-        let reservation =
-            environment.store_pacing.reserve(self.paced.get_or_insert_default(), request, || {
-                let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
-                Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::StoreWindow)))
-            });
-        let Some(reservation) = reservation else {
-            shard.handle().counters.stored_publishes_paused.add(1);
+        let spool = route.queued.as_ref().map(|queued| SpoolRequest {
+            pacing: &environment.spaces.spool_pacing,
+            queues: queued.queue_count,
+            payload_bytes: packet.payload.len(),
+        });
+        let bytes = packet.topic.len() + packet.properties.len() + packet.payload.len();
+        let Some(reservation) = self.reserve_in_store_window(environment, shard, slot, bytes, spool) else {
             return Flow::Later(PauseReason::StoreWindow);
         };
         if !self.is_within_rate(&environment.settings) {
@@ -310,6 +302,33 @@ impl LiveSession {
         self.note(shard, Activity::Publish);
         shard.spend(slot.into(), ConnectionWork::Publish, fan_out_bytes(route, packet));
         self.store(environment, shard, slot, route, (packet, tag), reservation)
+    }
+
+    /// Reserves room for a message on its way to the log. On `None`, the connection must pause until it is resumed.
+    pub(super) fn reserve_in_store_window(
+        &mut self,
+        environment: &Environment,
+        shard: &ShardState,
+        slot: OutboxSlot,
+        bytes: usize,
+        spool: Option<SpoolRequest<'_>>,
+    ) -> Option<StoreReservation> {
+        let request = StoreRequest {
+            space: &self.space.id,
+            spool,
+            bytes,
+            may_wait: !self.logged.is_forgotten(),
+            is_memory_low: environment.catalog.memory().is_low(),
+        };
+        let reservation =
+            environment.store_pacing.reserve(self.paced.get_or_insert_default(), request, || {
+                let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
+                Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::StoreWindow)))
+            });
+        if reservation.is_none() {
+            shard.handle().counters.stored_publishes_paused.add(1);
+        }
+        reservation
     }
 
     /// Orders a message after those of clients that have left. If it must wait, the connection is resumed later.

@@ -2,14 +2,19 @@
 //!
 //! A command waits outside the outbox until it can be sent immediately. In the outbox's queue, it could be sent after
 //! its deadline, or overflow the queue and close a slow session.
+//!
+//! In a persistent session, a command's packet ID derives from its own ID, so that any node resends it with the same
+//! one (MQTT-4.4.0-1). Some libraries keep a record for a packet ID until it is resent.
 
 use std::sync::Arc;
 
+use super::acknowledgement::DUP_FLAG;
 use super::frame::{encode_acknowledged, encode_plain};
 use super::inbox::Control;
 use super::link::BacklogState;
 use super::outbox::{TakenFrom, TakenMessage};
 use super::state::ShardState;
+use super::wheel::TICK_MS;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::message::OutgoingMessage;
@@ -20,6 +25,10 @@ use crate::domain::device_command::{Handover, MailboxCommand};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
+use crate::store::Urgency;
+
+/// How long a command waits for its packet ID while another message has it: 30 s.
+const IDENTIFIER_WAIT_TICKS: u32 = (30_000 / TICK_MS) as u32;
 
 fn target_of(handover: &Handover) -> LocalSlot {
     OutboxSlot::from(handover.carrier.connection).into()
@@ -130,14 +139,19 @@ impl ShardState {
     /// Charges the command if it can be sent now.
     fn has_room_for_command(&mut self, handover: &Handover) -> bool {
         let (limits, unwritten_max) = (self.window_limits(), self.plain_limit() / 2);
+        let tick = self.wheel.now();
         let Some(outbox) = self.get(target_of(handover)) else { return false };
+        let keyed_window = outbox.acknowledgements.as_ref().filter(|_| outbox.feed.is_some());
+        let busy_ticks =
+            keyed_window.and_then(|it| it.window.identifier_busy_ticks(handover.command.id.0, tick));
         let in_flight_max = usize::from(outbox.window_limits(limits).in_flight_messages_max);
         let ((messages, bytes), unwritten) = (outbox.queued(), outbox.output.pending_bytes());
-        let has_identifier =
-            messages < in_flight_max.min(limits.messages_max) && bytes <= limits.bytes_max / 2;
+        let has_identifier = messages < in_flight_max.min(limits.messages_max)
+            && bytes <= limits.bytes_max / 2
+            && busy_ticks.is_none_or(|ticks| ticks >= IDENTIFIER_WAIT_TICKS);
         let payload_bytes = handover.command.payload.len();
         (unwritten == 0 || unwritten + payload_bytes <= unwritten_max)
-            && (handover.carrier.qos == QoS::AtMostOnce || has_identifier)
+            && if handover.carrier.qos == QoS::AtMostOnce { outbox.held.is_none() } else { has_identifier }
             && self.spend_on_backlog(target_of(handover), payload_bytes)
     }
 
@@ -147,7 +161,10 @@ impl ShardState {
         let Some(properties) = handover.command.properties_at(&handover.device, clock::now()) else {
             return false;
         };
-        let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return false };
+        let Some((version, is_persistent)) = self.get(target).map(|it| (it.version(), it.feed.is_some()))
+        else {
+            return false;
+        };
         let options = PacketOptions::new(version, handover.identifiers.iter().copied());
         let message =
             OutgoingMessage::new(&handover.command.payload, Properties::from_checked(&properties), qos);
@@ -160,7 +177,10 @@ impl ShardState {
         } else {
             let mut frame = encode_acknowledged(&mut scratch, &handover.name, &message, &options, false);
             frame.is_sent_once = true;
-            let packet_identifier = self.persistent_shared_subscriptions().start_exchange(target, &frame);
+            let key = is_persistent.then_some(handover.command.id.0);
+            let flags = if is_persistent && handover.command.attempts > 0 { DUP_FLAG } else { 0 };
+            let packet_identifier =
+                self.persistent_shared_subscriptions().start_exchange_as(target, &frame, key, flags);
             let source = TakenFrom::Mailbox(Arc::clone(handover));
             let taken = packet_identifier.map(|packet_identifier| TakenMessage { packet_identifier, source });
             self.outbox_at(target.index).acknowledgements().taken.extend(taken);
@@ -175,13 +195,19 @@ impl ShardState {
     pub(super) fn report_command(&self, handover: &Handover, step: MailboxStep) {
         let Some(context) = &self.groups.context else { return };
         let (handle, target) = (Arc::clone(&self.shards[usize::from(self.number)]), target_of(handover));
+        let urgency = match step {
+            _ if !handover.command.is_call() => Urgency::Background,
+            // This report shares the log entry of the reply.
+            MailboxStep::Written(_) if handover.command.expects_reply => Urgency::Piggyback,
+            _ => Urgency::Immediate,
+        };
         let change = MailboxChange {
             device: handover.device.clone(),
             id: handover.command.id,
             at: clock::now(),
             step,
         };
-        context.catalog.change_mailbox_async(change, move |result| {
+        context.catalog.change_mailbox_async(change, urgency, move |result| {
             if let Err(error) = result {
                 handle.control(Control::Close(target, CloseReason::NotStored(error.to_string())));
             }

@@ -380,6 +380,17 @@ impl PersistentSharedSubscriptions<'_> {
 
     /// Sends a packet to a member that has room, unless it exceeds the member's maximum packet size (MQTT5-3.1.2-25).
     pub(super) fn start_exchange(self, target: LocalSlot, frame: &AcknowledgedFrame) -> Option<u16> {
+        self.start_exchange_as(target, frame, None, 0)
+    }
+
+    /// As [`Self::start_exchange`]. A `key` selects the packet ID, and `flags` go into the packet's first byte.
+    pub(super) fn start_exchange_as(
+        self,
+        target: LocalSlot,
+        frame: &AcknowledgedFrame,
+        key: Option<u64>,
+        flags: u8,
+    ) -> Option<u16> {
         // The byte limit was checked without this message, which must be sent even if it alone exceeds the limit.
         let limits = WindowLimits { bytes_max: usize::MAX, ..self.shard.limits.window };
         let tick = self.shard.wheel.now();
@@ -388,11 +399,14 @@ impl PersistentSharedSubscriptions<'_> {
             self.shard.handle().counters.messages_dropped_too_large.add(1);
             return None;
         }
-        let offer =
-            outbox.acknowledgements().window.offer(|| frame.queued(tick), frame.bytes(), tick, &limits);
+        let window = &mut outbox.acknowledgements().window;
+        let offer = match key {
+            Some(key) => Offer::Send(window.start_keyed(key, frame.queued(tick), frame.bytes(), tick)),
+            None => window.offer(|| frame.queued(tick), frame.bytes(), tick, &limits),
+        };
         let Offer::Send(packet_identifier) = offer else { unreachable!("the member has room") };
         self.shard.bytes += frame.bytes();
-        self.shard.write_acknowledged(target.index, frame, packet_identifier, 0);
+        self.shard.write_acknowledged(target.index, frame, packet_identifier, flags);
         Some(packet_identifier)
     }
 

@@ -178,6 +178,11 @@ pub enum Record {
         device: DeviceId,
         command: Arc<MailboxCommand>,
     },
+    /// A recent call that other commands have displaced.
+    CallOutcome {
+        device: DeviceId,
+        outcome: Arc<MailboxCommand>,
+    },
     /// A rollout without its records. Each registry's rollouts are in the order of their creation.
     Rollout(Arc<Rollout>),
     /// Some of a rollout's device records.
@@ -295,6 +300,10 @@ impl Catalog {
         let (commands, items) = (self.mailboxes.iter(), self.provisioning.items());
         commands
             .map(|(device, command)| Record::Command { device: device.clone(), command: Arc::clone(command) })
+            .chain(self.mailboxes.outcomes().map(|(device, outcome)| Record::CallOutcome {
+                device: device.clone(),
+                outcome: Arc::clone(outcome),
+            }))
             .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
             .chain(self.revocations.batches().map(Record::Revocations))
             .chain(

@@ -10,7 +10,7 @@ use crate::domain::catalog::{
     ProvisioningChange, RevocationChange, SpaceSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
 };
 use crate::domain::credential::{Certificate, Fingerprint};
-use crate::domain::device_command::{CommandId, MailboxCommand};
+use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
 use crate::domain::device_naming::{FieldValues, NamingRule};
 use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
 use crate::domain::revocation::SerialNumber;
@@ -53,7 +53,7 @@ fn mailbox() -> Vec<Command> {
         send(u64::MAX),
         then(u64::MAX, MailboxStep::Written(connection)),
         then(u64::MAX, MailboxStep::Acknowledged),
-        then(u64::MAX, MailboxStep::Replied(Bytes::from_static(b"no"), true)),
+        then(u64::MAX, MailboxStep::Replied(CommandReply { kept: "no".into(), original_bytes: 0 }, true)),
         send(2),
         then(2, MailboxStep::Skipped(connection)),
         then(2, MailboxStep::Cancel),

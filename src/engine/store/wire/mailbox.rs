@@ -9,8 +9,9 @@ use super::resource::{own, qos_from_wire, time};
 use super::session::{id_from_wire, id_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{MailboxChange, MailboxStep};
+use crate::domain::device_call::NotSentCause;
 use crate::domain::device_command::{
-    CommandCarrier, CommandEnding, CommandId, CommandStatus, MailboxCommand,
+    CommandCarrier, CommandEnding, CommandId, CommandKind, CommandReply, CommandStatus, MailboxCommand,
 };
 use crate::domain::id::DeviceId;
 use crate::mqtt::reason::Reason;
@@ -45,6 +46,14 @@ pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceComm
             _ => None,
         },
         is_out_of_attempts: command.ending.as_deref() == Some(&CommandEnding::OutOfAttempts),
+        is_call: command.is_call(),
+        keeps_long_reply: command.kind == CommandKind::LongReply,
+        payload_bytes: command.original_payload_bytes,
+        reply_bytes: command.original_reply_bytes().unwrap_or(0),
+        not_sent: match command.ending.as_deref() {
+            Some(CommandEnding::NotSent(cause)) => cause.as_str().to_owned(),
+            _ => String::new(),
+        },
     }
 }
 
@@ -54,9 +63,15 @@ pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc
     };
     Ok(Arc::new(MailboxCommand {
         id: CommandId(command.id),
+        kind: match (command.is_call, command.keeps_long_reply) {
+            (true, _) => CommandKind::Call,
+            (_, true) => CommandKind::LongReply,
+            _ => CommandKind::ShortReply,
+        },
         subtopic: command.subtopic.map(Into::into),
         key: command.key.into(),
         payload: own(&command.payload),
+        original_payload_bytes: command.payload_bytes,
         properties: command.properties[..].into(),
         expects_reply: command.expects_reply,
         created_at: time(command.created_at),
@@ -72,7 +87,13 @@ pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc
             (Some(id), _) => Some(Box::new(CommandEnding::ReplacedBy(CommandId(id)))),
             (_, Some(code)) => Some(Box::new(CommandEnding::Rejected(reason_from_wire(code)?))),
             _ if command.is_out_of_attempts => Some(Box::new(CommandEnding::OutOfAttempts)),
-            _ => CommandEnding::of_reply(&command.reply),
+            _ if !command.not_sent.is_empty() => Some(Box::new(CommandEnding::NotSent(required(
+                NotSentCause::parse(&command.not_sent),
+                "cause",
+            )?))),
+            _ => {
+                CommandReply { kept: own(&command.reply), original_bytes: command.reply_bytes }.into_ending()
+            }
         },
     }))
 }
@@ -89,9 +110,11 @@ pub(super) fn mailbox_change_to_wire(change: &MailboxChange) -> pb::MailboxChang
             MailboxStep::Skipped(by) => Step::Skipped(id_to_wire(*by)),
             MailboxStep::Acknowledged => Step::Acknowledged(true),
             MailboxStep::Rejected(reason) => Step::Rejected(reason.byte().into()),
-            MailboxStep::Replied(payload, has_failed) => {
-                Step::Replied(Reply { payload: payload.clone(), has_failed: *has_failed })
-            }
+            MailboxStep::Replied(reply, has_failed) => Step::Replied(Reply {
+                payload: reply.kept.clone(),
+                has_failed: *has_failed,
+                original_bytes: reply.original_bytes,
+            }),
         }),
     }
 }
@@ -111,7 +134,9 @@ pub(super) fn mailbox_change_from_wire(change: pb::MailboxChange) -> Result<Mail
             Step::Skipped(by) => MailboxStep::Skipped(id_from_wire(Some(by))?),
             Step::Acknowledged(_) => MailboxStep::Acknowledged,
             Step::Rejected(code) => MailboxStep::Rejected(reason_from_wire(code)?),
-            Step::Replied(Reply { payload, has_failed }) => MailboxStep::Replied(payload, has_failed),
+            Step::Replied(Reply { payload, has_failed, original_bytes }) => {
+                MailboxStep::Replied(CommandReply { kept: own(&payload), original_bytes }, has_failed)
+            }
         },
     })
 }

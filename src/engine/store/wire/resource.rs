@@ -295,6 +295,7 @@ pub(super) fn role_to_wire(role: Role) -> pb::api_token::Role {
     match role {
         Role::Viewer => pb::api_token::Role::Viewer,
         Role::Reader => pb::api_token::Role::Reader,
+        Role::Operator => pb::api_token::Role::Operator,
         Role::Editor => pb::api_token::Role::Editor,
         Role::Administrator => pb::api_token::Role::Administrator,
         Role::Auditor => pb::api_token::Role::Auditor,
@@ -307,6 +308,7 @@ pub(super) fn role_from_wire(role: i32) -> Result<Role, WireError> {
     match pb::api_token::Role::try_from(role) {
         Ok(pb::api_token::Role::Viewer) => Ok(Role::Viewer),
         Ok(pb::api_token::Role::Reader) => Ok(Role::Reader),
+        Ok(pb::api_token::Role::Operator) => Ok(Role::Operator),
         Ok(pb::api_token::Role::Editor) => Ok(Role::Editor),
         Ok(pb::api_token::Role::Administrator) => Ok(Role::Administrator),
         Ok(pb::api_token::Role::Auditor) => Ok(Role::Auditor),

@@ -339,6 +339,10 @@ fn record_to_wire(record: &Record) -> Item {
             device_id: device.to_string(),
             ..device_command_to_wire(command)
         }),
+        Record::CallOutcome { device, outcome } => Item::CallOutcome(pb::DeviceCommand {
+            device_id: device.to_string(),
+            ..device_command_to_wire(outcome)
+        }),
         Record::Rollout(rollout) => Item::Rollout(rollout_to_wire(rollout)),
         Record::RolloutRecords { registry, name, records } => {
             Item::RolloutRecords(rollout_records_to_wire(registry, name, records))
@@ -422,6 +426,10 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::Issuer(issuer) => Record::Issuer(issuer_from_wire(issuer)?),
         Item::IssuerDiscovery(discovery) => Record::IssuerDiscovery(discovery_from_wire(discovery)),
         Item::Authenticator(authenticator) => Record::Authenticator(authenticator_from_wire(authenticator)?),
+        Item::CallOutcome(it) => Record::CallOutcome {
+            device: DeviceId::new(&it.device_id),
+            outcome: device_command_from_wire(it)?,
+        },
         Item::DeviceCommand(it) => {
             Record::Command { device: DeviceId::new(&it.device_id), command: device_command_from_wire(it)? }
         }

@@ -18,7 +18,6 @@ use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::session::Session;
 use crate::domain::subscription::{Subscriptions, split_shared};
 use crate::domain::timestamp::Timestamp;
-use crate::mqtt::qos::QoS;
 
 /// A device's connection and its subscriptions.
 struct Recipient {
@@ -140,7 +139,7 @@ impl Catalog {
         Some(Handover {
             device: device.id.clone(),
             command: Arc::clone(command),
-            carrier: CommandCarrier { connection: to.connection.id, qos: best.qos.min(QoS::AtLeastOnce) },
+            carrier: CommandCarrier { connection: to.connection.id, qos: best.qos.min(command.qos_max()) },
             epoch: to.connection.epoch,
             name: Arc::clone(name),
             identifiers: alike.filter_map(|(_, options)| options.identifier).collect(),

@@ -16,6 +16,7 @@ use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::device_call::NotSentCause;
 use crate::domain::device_command::{CommandEnding, CommandId, CommandStatus, MailboxCommand, MailboxUse};
 use crate::domain::fairness::SharedResource;
 use crate::domain::id::DeviceId;
@@ -47,7 +48,8 @@ impl Catalog {
         id: CommandId,
     ) -> Result<&Arc<MailboxCommand>, Rejection> {
         self.existing_device(device)?;
-        self.mailboxes.get(device, id).ok_or_else(|| not_found(Resource::Command, &id.to_string()))
+        let found = self.mailboxes.get(device, id).or_else(|| self.mailboxes.outcome(device, id));
+        found.ok_or_else(|| not_found(Resource::Command, &id.to_string()))
     }
 
     /// The number of finished commands that are still kept, and their quota bytes.
@@ -90,7 +92,11 @@ impl Catalog {
                 if self.has(Gate::DEFERRED_COMMANDS) {
                     Arc::make_mut(&mut command).order_index = self.stamp.index;
                 }
-                self.accept_command(&device, &command, None, events).map(Outcome::Command)
+                let accepted = match command.is_call() {
+                    true => self.accept_call(&device, &command, events),
+                    false => self.accept_command(&device, &command, None, events),
+                };
+                accepted.map(Outcome::Command)
             }
             MailboxStep::Cancel => {
                 let status = self.require_command(&device, id)?.status;
@@ -177,7 +183,7 @@ impl Catalog {
         }
         self.show_command(device, command, events);
         self.put_command(&device.id, command);
-        self.evict_finished_commands();
+        self.evict_finished_commands(command.created_at);
     }
 
     /// Checks that the spool has room for a copy of a new command, if an output needs one.
@@ -201,13 +207,23 @@ impl Catalog {
         let (replaced, kept): (Vec<_>, Vec<_>) = open.partition(is_replaced);
         check_count(kept.len(), Some(self.limits.commands_per_device_max), Limit::CommandsPerDevice)?;
         let freed: u64 = replaced.iter().map(|command| command.counted_bytes()).sum();
+        self.check_command_bytes(device, new.counted_bytes(), freed)?;
+        Ok(replaced.iter().map(|command| command.id).collect())
+    }
+
+    /// Checks the quota in bytes and the fair share, for a command that replaces `freed` bytes.
+    pub(super) fn check_command_bytes(
+        &self,
+        device: &DeviceId,
+        bytes: u64,
+        freed: u64,
+    ) -> Result<(), Rejection> {
         let max = self.limits.command_bytes_max;
-        if self.mailboxes.open.bytes - freed + new.counted_bytes() > max {
+        if self.mailboxes.open.bytes - freed + bytes > max {
             return Err(Rejection::TooMany { limit: Limit::CommandBytes, max });
         }
         let space = SpaceId::Registry(self.existing_device(device)?.registry_id.clone());
-        self.check_share(&space, SharedResource::CommandBytes, new.counted_bytes().saturating_sub(freed))?;
-        Ok(replaced.iter().map(|command| command.id).collect())
+        self.check_share(&space, SharedResource::CommandBytes, bytes.saturating_sub(freed))
     }
 
     /// A copy of a command for outputs, which must keep receiving `commands` messages when the mailbox is enabled.
@@ -266,7 +282,11 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) -> Option<Arc<MailboxCommand>> {
         let mut command = MailboxCommand::clone(self.mailboxes.get(device, id).filter(|it| !it.is_done())?);
+        let payload_bytes = command.payload.len();
         change(&mut command);
+        if command.payload.len() < payload_bytes && self.has(Gate::PAYLOAD_SIZES) {
+            command.original_payload_bytes = payload_bytes as u32;
+        }
         let command = Arc::new(command);
         self.put_command(device, &command);
         if command.is_done() {
@@ -277,18 +297,19 @@ impl Catalog {
             if self.mailboxes.finished_count(device) > self.done_per_device_max()
                 && let Some(oldest) = others.min_by_key(|it| it.done_at).map(|it| it.id)
             {
-                self.remove_command(device, oldest);
+                self.displace_command(device, oldest, command.created_at);
             }
-            self.evict_finished_commands();
+            self.evict_finished_commands(command.created_at);
         }
         Some(command)
     }
 
-    fn evict_finished_commands(&mut self) {
+    /// `now` may be earlier than the real time.
+    fn evict_finished_commands(&mut self, now: Timestamp) {
         while self.command_totals().1 > self.limits.command_bytes_max
             && let Some((device, id)) = self.command_to_evict()
         {
-            self.remove_command(&device, id);
+            self.displace_command(&device, id, now);
         }
     }
 
@@ -316,7 +337,8 @@ impl Catalog {
     pub(in crate::domain::catalog) fn next_command_due(&self) -> Option<Timestamp> {
         let expires = self.mailboxes.open.first().map(|(at, ..)| *at);
         let forgotten = self.mailboxes.done.first().map(|(at, ..)| at.plus_seconds(DONE_KEPT_S));
-        expires.into_iter().chain(forgotten).min()
+        let outcome = self.mailboxes.first_outcome().map(|(at, ..)| *at);
+        expires.into_iter().chain(forgotten).chain(outcome).min()
     }
 
     /// Expires one pending command, or deletes one old finished command. Returns whether any was due.
@@ -331,6 +353,9 @@ impl Catalog {
         } else if let Some((_, device, id)) = done.filter(|it| it.0.plus_seconds(DONE_KEPT_S) <= now).cloned()
         {
             self.remove_command(&device, id);
+        } else if let Some((_, device, id)) = self.mailboxes.first_outcome().filter(|it| it.0 <= now).cloned()
+        {
+            self.change_commands_of(&device, |mailboxes| mailboxes.remove_outcome(&device, id));
         } else {
             return false;
         }
@@ -343,14 +368,16 @@ impl Catalog {
         device: &DeviceId,
         command: &Arc<MailboxCommand>,
     ) -> Result<(), Rejection> {
-        self.existing_device(device)?;
-        if self.mailboxes.get(device, command.id).is_some() {
-            return Err(Rejection::IdTaken {
-                resource: Resource::Command,
-                id: command.id.to_string().into(),
-            });
-        }
+        self.check_command_is_new(device, command.id)?;
         self.put_command(device, command);
+        Ok(())
+    }
+
+    pub(super) fn check_command_is_new(&self, device: &DeviceId, id: CommandId) -> Result<(), Rejection> {
+        self.existing_device(device)?;
+        if self.mailboxes.get(device, id).or_else(|| self.mailboxes.outcome(device, id)).is_some() {
+            return Err(Rejection::IdTaken { resource: Resource::Command, id: id.to_string().into() });
+        }
         Ok(())
     }
 }
@@ -362,6 +389,12 @@ fn is_waiting_with_key_of(older: &MailboxCommand, new: &MailboxCommand) -> bool 
 fn apply_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp) {
     let carrier = command.carrier.map(|carrier| carrier.connection);
     match report {
+        MailboxStep::Written(by) if carrier == Some(by) && command.is_call() && !command.expects_reply => {
+            command.finish(CommandStatus::Sent, Some(at));
+        }
+        MailboxStep::Skipped(by) if carrier == Some(by) && command.is_call() => {
+            command.finish_unsent(NotSentCause::NotWritten, at);
+        }
         MailboxStep::Written(by) if carrier == Some(by) => command.leave_carrier(Some(at)),
         MailboxStep::Skipped(by) if carrier == Some(by) => {
             // A command that was never written has not used up one of its limited attempts.
@@ -387,7 +420,7 @@ fn apply_report(command: &mut MailboxCommand, report: MailboxStep, at: Timestamp
             command.finish(CommandStatus::Failed, Some(at));
         }
         MailboxStep::Replied(reply, has_failed) if command.awaits_reply() => {
-            command.ending = CommandEnding::of_reply(&reply);
+            command.ending = reply.into_ending();
             command.delivered_at.get_or_insert(at);
             command
                 .finish(if has_failed { CommandStatus::Failed } else { CommandStatus::Succeeded }, Some(at));

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::domain::device_command::{CommandId, MailboxCommand, REPLY_BYTES_MAX};
+use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
@@ -34,18 +32,12 @@ pub enum MailboxStep {
     /// The device has sent PUBACK with an error code. From format 4 on.
     Rejected(Reason),
     /// The device has replied; `true` for a failure.
-    Replied(Bytes, bool),
+    Replied(CommandReply, bool),
 }
 
 impl MailboxChange {
     /// Accepts a command.
     pub fn send(device: DeviceId, command: MailboxCommand) -> Self {
         Self { device, id: command.id, at: command.created_at, step: MailboxStep::Send(Arc::new(command)) }
-    }
-
-    /// Reports a reply, truncated to [`REPLY_BYTES_MAX`].
-    pub fn reply(device: DeviceId, (id, has_failed): (CommandId, bool), reply: &[u8], at: Timestamp) -> Self {
-        let kept = Bytes::copy_from_slice(&reply[..reply.len().min(REPLY_BYTES_MAX)]);
-        Self { device, id, at, step: MailboxStep::Replied(kept, has_failed) }
     }
 }

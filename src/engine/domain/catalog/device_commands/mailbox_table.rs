@@ -107,13 +107,17 @@ impl DeviceMailbox {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct Mailboxes {
     by_device: OrdMap<DeviceId, Arc<DeviceMailbox>>,
-    /// Pending commands, by deadline.
+    /// Pending commands, by deadline. Its bytes include `outcomes`, which cannot be evicted either.
     pub(in crate::domain::catalog) open: CommandSchedule,
     /// Finished commands, by finish time.
     pub(in crate::domain::catalog) done: CommandSchedule,
     /// The devices with more than one pending command, by that number. A whole fleet often has one command each, which
     /// is not worth the memory of an index.
     crowded: OrdSet<(u64, DeviceId)>,
+    /// Recent calls that other commands have displaced, without their payloads and replies.
+    outcomes: OrdMap<(DeviceId, CommandId), Arc<MailboxCommand>>,
+    /// The same calls, by the time at which they are forgotten.
+    outcome_order: OrdSet<(Timestamp, DeviceId, CommandId)>,
 }
 
 impl Mailboxes {
@@ -176,6 +180,38 @@ impl Mailboxes {
 
     pub(in crate::domain::catalog) fn remove_device(&mut self, device: &DeviceId) {
         self.change(device, |mailbox| *mailbox = DeviceMailbox::default());
+        let of_device =
+            self.outcomes.range((device.clone(), CommandId(0))..=(device.clone(), CommandId(u64::MAX)));
+        for id in of_device.map(|((_, id), _)| *id).collect::<Vec<_>>() {
+            self.remove_outcome(device, id);
+        }
+    }
+
+    pub(super) fn outcome(&self, device: &DeviceId, id: CommandId) -> Option<&Arc<MailboxCommand>> {
+        self.outcomes.get(&(device.clone(), id))
+    }
+
+    /// The outcome that is forgotten first.
+    pub(super) fn first_outcome(&self) -> Option<&(Timestamp, DeviceId, CommandId)> {
+        self.outcome_order.get_min()
+    }
+
+    pub(in crate::domain::catalog) fn outcomes(
+        &self,
+    ) -> impl Iterator<Item = (&DeviceId, &Arc<MailboxCommand>)> {
+        self.outcomes.iter().map(|((device, _), outcome)| (device, outcome))
+    }
+
+    pub(super) fn put_outcome(&mut self, device: &DeviceId, outcome: Arc<MailboxCommand>) {
+        self.open.bytes += outcome.counted_bytes();
+        self.outcome_order.insert((outcome.outcome_kept_until(), device.clone(), outcome.id));
+        self.outcomes.insert((device.clone(), outcome.id), outcome);
+    }
+
+    pub(super) fn remove_outcome(&mut self, device: &DeviceId, id: CommandId) {
+        let Some(outcome) = self.outcomes.remove(&(device.clone(), id)) else { return };
+        self.open.bytes -= outcome.counted_bytes();
+        self.outcome_order.remove(&(outcome.outcome_kept_until(), device.clone(), id));
     }
 
     fn change(&mut self, device: &DeviceId, change: impl FnOnce(&mut DeviceMailbox)) {

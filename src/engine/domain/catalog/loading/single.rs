@@ -73,6 +73,7 @@ impl Catalog {
             Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
             Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,
             Record::Command { device, command } => self.insert_command(&device, &command)?,
+            Record::CallOutcome { device, outcome } => self.insert_call_outcome(&device, outcome)?,
             Record::Rollout(rollout) => self.insert_rollout(&rollout)?,
             Record::RolloutRecords { registry, name, records } => {
                 self.insert_rollout_records(&registry, &name, &records)?

@@ -11,7 +11,7 @@ use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::{SPOOL_BYTES_MAX, SpoolItem};
 use crate::domain::catalog::state::Catalog;
 use crate::domain::connection_event::End;
-use crate::domain::device_command::{CommandStatus, MailboxCommand};
+use crate::domain::device_command::{CommandStatus, MailboxCommand, SHORT_REPLY_BYTES_MAX};
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind, SilenceDetails};
 use crate::domain::principal::{Principal, SpaceId};
@@ -125,7 +125,7 @@ impl Catalog {
                 _ => None,
             },
             command: if let Some(LifecycleSource::Command(it)) = source {
-                Some(Arc::clone(it))
+                Some(it.with_reply_up_to(SHORT_REPLY_BYTES_MAX))
             } else {
                 None
             },

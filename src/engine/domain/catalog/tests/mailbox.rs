@@ -6,7 +6,7 @@ use super::persistent::at;
 use super::sessions::{fixture, id};
 use super::{Fixture, owner};
 use crate::domain::catalog::{Change, Command, Event, MailboxChange, MailboxStep};
-use crate::domain::device_command::{CommandId, CommandStatus, MailboxCommand};
+use crate::domain::device_command::{CommandId, CommandReply, CommandStatus, MailboxCommand};
 use crate::domain::id::{DeviceId, PasswordId};
 use crate::domain::session::SessionId;
 use crate::mqtt::qos::QoS;
@@ -29,12 +29,12 @@ pub(super) fn report(number: u64, seconds: u32, step: MailboxStep) -> Command {
 }
 
 impl Fixture {
-    fn listen(&mut self, connection: SessionId, client_id: &str, qos: QoS) {
+    pub(super) fn listen(&mut self, connection: SessionId, client_id: &str, qos: QoS) {
         self.open(connection, "d1", client_id);
         self.change(connection, &[("$devices/d1/commands/#", qos)], &[], 10).expect("it may subscribe");
     }
 
-    fn take(&mut self, command: Command) {
+    pub(super) fn take(&mut self, command: Command) {
         self.apply(command).expect("it is taken");
     }
 
@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     /// The (connection, command ID) assignments since the last call.
-    fn handovers(&mut self) -> Vec<(SessionId, u64)> {
+    pub(super) fn handovers(&mut self) -> Vec<(SessionId, u64)> {
         let sent = self.events.drain(..).filter_map(|event| match event {
             Event::CommandSent(it) => Some((it.carrier.connection, it.command.id.0)),
             _ => None,
@@ -95,7 +95,7 @@ fn a_revoked_connection_gets_nothing_from_one_that_ends_before_it() {
 #[test]
 fn a_reply_counts_once_the_command_was_sent_and_until_its_deadline() {
     let reply =
-        |number, seconds| report(number, seconds, MailboxStep::Replied(Bytes::from_static(b"ok"), false));
+        |number, seconds| report(number, seconds, MailboxStep::Replied(CommandReply::new(b"ok", 2), false));
     let mut fixture = fixture();
     [send(2, 1), send(4, 1), reply(2, 2)].into_iter().for_each(|command| fixture.take(command));
     assert_eq!(fixture.statuses(), [(CommandStatus::Waiting, 0); 2]);

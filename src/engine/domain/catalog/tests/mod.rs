@@ -2,6 +2,7 @@
 
 mod alias_cases;
 mod applications;
+mod calls;
 mod copied_labels;
 mod deletions;
 mod determinism;

@@ -12,7 +12,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::connection_event::End;
 use crate::domain::credential::CredentialReference;
-use crate::domain::device_command::{CommandId, MailboxCommand};
+use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
 use crate::domain::id::{DeviceId, PasswordId};
 use crate::domain::monitoring::{Access, MonitoringRecord};
 use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
@@ -198,7 +198,8 @@ impl Generator {
         }
         let commands = self.catalog.commands_of(&device).to_vec();
         let id = self.pick_if_any(&commands)?.id;
-        let reply = MailboxStep::Replied("done".into(), self.one_in(3));
+        let reply =
+            MailboxStep::Replied(CommandReply { kept: "done".into(), original_bytes: 0 }, self.one_in(3));
         let step = self.pick(&[MailboxStep::Acknowledged, MailboxStep::Cancel, reply]);
         Some(Command::ChangeMailbox(MailboxChange { device, id, at: self.now, step }))
     }
