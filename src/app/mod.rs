@@ -507,6 +507,7 @@ fn connection_settings(limits: &Limits, partitions: u16) -> ConnectionSettings {
         payload_bytes_max: limits.payload_bytes_max,
         properties_bytes_max: limits.properties_bytes_max,
         storing_messages_max: limits.storing_messages_max,
+        topic_aliases_max: limits.topic_aliases_max,
         device_rate: limits.device_rate(),
         broker_rate: limits.broker_rate(),
         partitions,

@@ -174,6 +174,8 @@ settings! {
         /// QoS 1 publishes of one connection that wait for the disk or for other nodes; above it the socket is not
         /// read.
         storing_messages_max: usize = 1000, POSITIVE;
+        /// MQTT 5 topic aliases that a client is offered.
+        topic_aliases_max: u16 = 10, 0..=10;
         /// Bytes in flight to one other node above which its publishers are not read; QoS 0 messages are dropped for a
         /// node that cannot be reached.
         node_backlog_bytes_max: usize = 32 * 1024 * 1024, BACKLOG_BYTES;

@@ -274,6 +274,15 @@ pub(super) fn refused_message(message: &RefusedMessage) -> Words {
             "the topic has a control character or non-character",
             "Remove the character from the topic. A common cause is a newline in a name read from a file.",
         ),
+        (MessageFault::UnknownAlias, _) => (
+            "it was resent with an MQTT 5 topic alias of an earlier connection",
+            "Paho for Java and some other libraries do this. Set limits.topic_aliases_max to 0, so that they use no \
+             aliases.",
+        ),
+        (MessageFault::Malformed, _) => (
+            "it violates the MQTT protocol",
+            "The connection log names the violation. A common cause is a wildcard or a newline in the topic.",
+        ),
         (MessageFault::BadProperty, _) => (
             "a property has a control character or non-character",
             "Remove the character from the property, or move the text into the payload.",

@@ -51,6 +51,8 @@ LEFT_OUT = {
     "message-not-allowed": "is about a message, and says nothing of the connection",
     "message-bad-topic": "is about a message, and says nothing of the connection",
     "message-bad-property": "is about a message, and says nothing of the connection",
+    "message-unknown-alias": "is about a message, and says nothing of the connection",
+    "message-malformed": "is about a message, and says nothing of the connection",
     "message-over-quota": "is about a message, and says nothing of the connection",
     "server-failed": "needs a bug",
     "taken-over": "the session of the other client is newer",

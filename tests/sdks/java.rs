@@ -3,8 +3,13 @@
 use std::{path::PathBuf, process::Command, sync::OnceLock};
 
 use rookery_harness::{
+    cluster::holds_within,
     fixture::{Fixture, PASSWORD, Role},
-    runtime::run,
+    node::Node,
+    ops,
+    paths::binary,
+    runtime::{WAIT, run},
+    script,
 };
 
 use crate::{built, node, sources, succeed};
@@ -21,26 +26,55 @@ fn folder() -> &'static PathBuf {
         succeed(fetch.current_dir(&sources), "", "maven");
         let mut compile = Command::new("javac");
         compile.args(["-cp", "paho-3.jar:paho-5.jar", "-d", "."]).current_dir(&folder);
-        compile.args(["Plan.java", "Version3.java", "Version5.java"].map(|file| sources.join(file)));
+        compile.args(
+            ["Plan.java", "Drained.java", "Version3.java", "Version5.java"].map(|file| sources.join(file)),
+        );
         succeed(&mut compile, "", "default-jdk-headless");
         folder
     })
 }
 
-/// Two clients of a broker exchange messages over TLS, and then over WebSocket with and without it.
-fn exchange(program: &str, library: &str) {
+/// Runs a program as a new broker namespace, at these schemes and listeners.
+fn carry_out(node: &Node, program: &str, library: &str, listeners: &[(&str, &str)]) {
     let login = run(async {
-        let fixture = Fixture::create(node()).await;
+        let fixture = Fixture::create(node).await;
         fixture.api.add_password(fixture.entity(Role::B), PASSWORD).await.expect("the password is added");
         fixture.id(Role::B).to_owned()
     });
-    let addresses = [("ssl", "mqtts"), ("wss", "mqtts"), ("ws", "mqtt")]
-        .map(|(scheme, listener)| format!("{scheme}://localhost:{}", node().address(listener).port()));
+    let address =
+        |(scheme, listener): &(&str, &str)| format!("{scheme}://localhost:{}", node.address(listener).port());
+    let addresses: Vec<_> = listeners.iter().map(address).collect();
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-cp", &format!(".:{library}"), program]).args(&addresses);
-    let plan = format!("{}\n{login}\n{PASSWORD}\n", node().ca_path().display());
+    let plan = format!("{}\n{login}\n{PASSWORD}\n", node.ca_path().display());
     let said = succeed(java.current_dir(folder()), &plan, "default-jdk-headless");
     assert_eq!(said.lines().collect::<Vec<_>>(), addresses, "each is named when it has worked");
+}
+
+/// Two clients of a broker exchange messages over TLS, and then over WebSocket with and without it.
+fn exchange(program: &str, library: &str) {
+    carry_out(node(), program, library, &[("ssl", "mqtts"), ("wss", "mqtts"), ("ws", "mqtt")]);
+}
+
+/// Paho resends its messages with the topic aliases of the previous connection, and was locked out after one drain.
+#[test]
+fn paho_survives_a_drain() {
+    let node = Node::start(binary());
+    let counter = |name: &str| {
+        let metrics = ops::get(&node, "/metrics").1;
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok()).unwrap_or(0)
+    };
+    folder();
+    std::thread::scope(|threads| {
+        threads.spawn(|| carry_out(&node, "Drained", "paho-5.jar", &[("ssl", "mqtts")]));
+        assert!(holds_within(WAIT, || counter("rookery_messages_received_total") > 100));
+        for action in ["drain", "undrain"] {
+            let mut command = Command::new(binary());
+            command.args(["node", action, "--endpoint", &node.address("api").to_string()]);
+            script::finish(command.arg("--data-dir").arg(node.data_directory()), "");
+        }
+    });
+    assert!(counter("rookery_publishes_refused_total") > 0, "messages with an alias were in flight");
 }
 
 #[test]

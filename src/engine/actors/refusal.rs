@@ -14,6 +14,7 @@ use crate::mqtt::characters::is_sendable_character;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
+use crate::mqtt::violation::Violation;
 use crate::store::StoreError;
 
 /// Bytes of a topic that a Reason String quotes. Small clients have small receive buffers.
@@ -28,6 +29,8 @@ pub enum MessageRefusal {
     BadTopic,
     /// A property contains a character that makes subscribers disconnect.
     BadProperty,
+    /// A retransmission violates the protocol.
+    Violation(Violation),
     /// The payload or the properties exceed their size limit.
     OverLimit {
         /// The key of the limit in the configuration.
@@ -110,7 +113,11 @@ impl MessageRefusal {
     /// quotas stay full until someone deletes data, or until a device returns that may be gone permanently.
     fn is_temporary(&self) -> bool {
         match self {
-            Self::NotAllowed | Self::BadTopic | Self::BadProperty | Self::OverLimit { .. } => false,
+            Self::NotAllowed
+            | Self::BadTopic
+            | Self::BadProperty
+            | Self::Violation(_)
+            | Self::OverLimit { .. } => false,
             Self::NotStored(StoreError::Rejected(Rejection::TooMany { limit, .. })) => {
                 *limit == Limit::Memory || self.is_lack_of_queue_space()
             }
@@ -134,8 +141,8 @@ impl MessageRefusal {
     pub fn reason(&self) -> Reason {
         match self.fault() {
             MessageFault::NotAllowed => Reason::NotAuthorized,
-            MessageFault::BadTopic => Reason::TopicNameInvalid,
-            MessageFault::BadProperty => Reason::ImplementationSpecificError,
+            MessageFault::BadTopic | MessageFault::UnknownAlias => Reason::TopicNameInvalid,
+            MessageFault::BadProperty | MessageFault::Malformed => Reason::ImplementationSpecificError,
             MessageFault::OverQuota => Reason::QuotaExceeded,
         }
     }
@@ -175,6 +182,8 @@ impl MessageRefusal {
             Self::NotAllowed => MessageFault::NotAllowed,
             Self::BadTopic => MessageFault::BadTopic,
             Self::BadProperty => MessageFault::BadProperty,
+            Self::Violation(Violation::TopicAliasUnknown { .. }) => MessageFault::UnknownAlias,
+            Self::Violation(_) => MessageFault::Malformed,
             Self::OverLimit { .. } | Self::NotStored(_) | Self::QueuesFull => MessageFault::OverQuota,
         }
     }
@@ -193,6 +202,7 @@ impl fmt::Display for MessageRefusal {
             Self::NotAllowed => f.write_str("not allowed"),
             Self::BadTopic => f.write_str("has a control character or non-character in its topic"),
             Self::BadProperty => f.write_str("has a control character or non-character in a property"),
+            Self::Violation(violation) => write!(f, "is resent, and invalid: {violation}"),
             Self::OverLimit { key, max } => write!(f, "is above {key} ({max} bytes)"),
             Self::NotStored(error) => write!(f, "cannot be stored: {error}"),
             Self::QueuesFull => f.write_str("cannot be queued: the disk of a node is full"),

@@ -185,6 +185,10 @@ coded!(
         BadTopic = "message-bad-topic",
         /// A property contains a character that would make subscribers disconnect.
         BadProperty = "message-bad-property",
+        /// A resent message has a topic alias of an earlier connection instead of a topic.
+        UnknownAlias = "message-unknown-alias",
+        /// A resent message violates the protocol in another way.
+        Malformed = "message-malformed",
         /// The message exceeds a quota or limit.
         OverQuota = "message-over-quota",
     }

@@ -130,6 +130,9 @@ pub(super) fn effect(option: &str, value: &str) -> OptionEffect {
         "global_max_connections" | "global_max_clients" if let Some(count) = limit => {
             Limit("limits.connections_max", count)
         }
+        "max_topic_alias" if let Ok(count @ ..10) = first.parse::<u64>() => {
+            Limit("limits.topic_aliases_max", count)
+        }
         "tls_version" if ["tlsv1", "tlsv1.1"].contains(&first) => Differs("Rookery needs TLS 1.2 or later"),
         "protocol" if first != "websockets" => Differs("this listener is not MQTT, so it was skipped"),
         _ => of_authentication(option)
@@ -204,9 +207,8 @@ fn of_messages(option: &str) -> Option<OptionEffect> {
         "retain_available" => Widens("a Rookery device may retain messages wherever it may publish"),
         "max_keepalive" => Differs("Rookery accepts any keep-alive"),
         "max_inflight_messages" | "max_inflight_bytes" => Differs("set `limits.in_flight_messages_max`"),
-        "max_topic_alias" | "max_topic_alias_broker" => {
-            Differs("Rookery has a fixed limit of MQTT 5 topic aliases")
-        }
+        "max_topic_alias" => Differs("Rookery offers at most 10 MQTT 5 topic aliases"),
+        "max_topic_alias_broker" => Differs("Rookery sends no MQTT 5 topic aliases"),
         "memory_limit" => Differs("set `node.memory_bytes_max`"),
         "queue_qos0_messages" => {
             Differs("Rookery queues no QoS 0 messages for offline clients; publish and subscribe with QoS 1")
@@ -248,6 +250,7 @@ mod tests {
             ("message_size_limit 1024", "widens"),
             ("max_qos 2", "harmless"),
             ("max_qos 1", "differs"),
+            ("max_topic_alias 0", "widens"),
             ("option_of_a_later_release 1", "widens"),
         ] {
             let (option, value) = line.split_once(' ').unwrap();

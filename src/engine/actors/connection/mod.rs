@@ -496,7 +496,9 @@ impl ConnectionActor {
             }
             Ok(ClientPacket::Disconnect(packet)) => Flow::Close(close::by_client(&packet, session)),
             Ok(ClientPacket::Auth) => Flow::Close(self.violated(shard, Violation::UnexpectedAuth)),
-            Err(violation) => Flow::Close(self.violated(shard, violation)),
+            Err(violation) => session
+                .refuse_undecodable(&self.environment, shard, self.slot, bytes, violation)
+                .unwrap_or_else(|| Flow::Close(self.violated(shard, violation))),
         }
     }
 

@@ -17,10 +17,10 @@ use crate::actors::space_actor::activity::Activity;
 use crate::clock;
 use crate::domain::connection_event::Refusal;
 use crate::mqtt::packet::publish::PublishRef;
-use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::{PacketIdentifier, QoS};
 use crate::mqtt::reason::Reason;
 use crate::mqtt::version::Version;
+use crate::mqtt::violation::Violation;
 use crate::observe::incidents::IncidentKind;
 use crate::store::{StoreError, now_ns};
 
@@ -43,6 +43,29 @@ pub(super) fn announced_packet_bytes(settings: &ConnectionSettings) -> usize {
 /// Whether a topic is the one at which a Mosquitto bridge reports its state, as it does by default.
 pub(super) fn is_bridge_state(topic: &str) -> bool {
     topic.strip_prefix("$SYS/broker/connection/").is_some_and(|rest| rest.ends_with("/state"))
+}
+
+/// The QoS of a PUBLISH with DUP; `None` for any other first byte.
+fn resent_qos(first_byte: u8) -> Option<QoS> {
+    QoS::from_bits(first_byte >> 1 & 0b11)
+        .filter(|qos| *qos != QoS::AtMostOnce && first_byte >> 3 == REPEATED_PUBLISH)
+}
+
+/// A resent PUBLISH with only its topic and packet ID, which are enough to reject it. `None` until both have arrived,
+/// and `Some(None)` if the packet ID is invalid.
+fn outline(bytes: &[u8], qos: QoS) -> Option<Option<PublishRef<'_>>> {
+    let length_bytes = 1 + bytes[1..].iter().position(|byte| byte & 0x80 == 0)?;
+    let (topic_bytes, rest) = bytes[1 + length_bytes..].split_first_chunk()?;
+    let (topic, rest) = rest.split_at_checked(u16::from_be_bytes(*topic_bytes).into())?;
+    let packet_identifier = PacketIdentifier::new(u16::from_be_bytes(*rest.first_chunk()?));
+    let topic = std::str::from_utf8(topic).unwrap_or_default();
+    Some(packet_identifier.map(|_| PublishRef {
+        topic,
+        qos,
+        dup: true,
+        packet_identifier,
+        ..PublishRef::default()
+    }))
 }
 
 impl LiveSession {
@@ -91,30 +114,42 @@ impl LiveSession {
         bytes: &[u8],
     ) -> Option<Flow> {
         let too_large = Flow::Close(CloseReason::MessageTooLarge);
-        let qos = QoS::from_bits(bytes[0] >> 1 & 0b11).filter(|qos| *qos != QoS::AtMostOnce);
-        let Some(qos) = qos.filter(|_| bytes[0] >> 3 == REPEATED_PUBLISH && self.persistent.is_some()) else {
+        let Some(qos) = resent_qos(bytes[0]).filter(|_| self.persistent.is_some()) else {
             return Some(too_large);
         };
-        let length_bytes = 1 + bytes[1..].iter().position(|byte| byte & 0x80 == 0)?;
-        let (topic_bytes, rest) = bytes[1 + length_bytes..].split_first_chunk()?;
-        let (topic, rest) = rest.split_at_checked(u16::from_be_bytes(*topic_bytes).into())?;
-        let packet_identifier = PacketIdentifier::new(u16::from_be_bytes(*rest.first_chunk()?));
-        let (Ok(topic), Some(_)) = (std::str::from_utf8(topic), packet_identifier) else {
-            return Some(too_large);
-        };
-        let (payload, properties, topic_alias) = (&[][..], Properties::EMPTY, None);
-        let packet = PublishRef {
-            topic,
-            payload,
-            qos,
-            retain: false,
-            dup: true,
-            packet_identifier,
-            properties,
-            topic_alias,
-        };
+        let Some(packet) = outline(bytes, qos)? else { return Some(too_large) };
         let (key, max) = ("limits.payload_bytes_max", environment.settings.payload_bytes_max);
         Some(self.refuse(environment, shard, slot, &packet, MessageRefusal::OverLimit { key, max }))
+    }
+
+    /// Rejects a resent message that violates the protocol. Its library would resend it on every connection, so closing
+    /// this one, as the standard demands, would lock the client out. `None` if the caller must close the connection.
+    #[cold]
+    pub(super) fn refuse_resent(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        violation: Violation,
+    ) -> Option<Flow> {
+        let can_answer = self.is_repeating(packet) || packet.dup && version(shard, slot).has_properties();
+        can_answer
+            .then(|| self.refuse(environment, shard, slot, packet, MessageRefusal::Violation(violation)))
+    }
+
+    /// As [`Self::refuse_resent`], for the bytes of a whole packet that cannot be decoded.
+    #[cold]
+    pub(super) fn refuse_undecodable(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        bytes: &[u8],
+        violation: Violation,
+    ) -> Option<Flow> {
+        let packet = outline(bytes, resent_qos(bytes[0])?)??;
+        self.refuse_resent(environment, shard, slot, &packet, violation)
     }
 
     /// Rejects a message whose payload or properties exceed their limit. An MQTT 5 connection is closed only if the

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::mqtt::violation::Violation;
 
-/// The highest alias that a client may use; aliases start at 1.
-pub const TOPIC_ALIAS_MAX: u16 = 10;
+/// The highest alias that is accepted; aliases start at 1. CONNACK may offer fewer, but some clients ignore that, or
+/// resend a packet from a connection that offered more.
+const TOPIC_ALIAS_MAX: u16 = 10;
 
 /// The topics of one client, by alias.
 #[derive(Debug, Default, Clone)]
