@@ -16,6 +16,7 @@ use crate::api::validate::FieldViolation;
 
 /// The field name in errors about the body as a whole.
 const BODY: &str = "body";
+const NOT_A_PARAMETER: &str = "is not a parameter of this method";
 /// The name of the update mask field.
 const MASK: &str = "update_mask";
 
@@ -41,7 +42,11 @@ pub fn message(
             continue;
         }
         if route.has_body {
-            return Err(FieldViolation::new(name, "must be in the body"));
+            let first = name.split('.').next().unwrap_or_default();
+            let is_field =
+                descriptor.fields().any(|field| [field.name(), field.json_name()].contains(&first));
+            let rule = if is_field { "must be in the body" } else { NOT_A_PARAMETER };
+            return Err(FieldViolation::new(name, rule));
         }
         insert(&mut fields, &descriptor, &name, &name, &value?)?;
     }
@@ -138,11 +143,11 @@ fn insert(
     let (name, rest) = name.split_once('.').map_or((name, None), |(name, rest)| (name, Some(rest)));
     let field = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name));
     let field = field.filter(|field| !field.is_map());
-    let field = field.ok_or_else(|| FieldViolation::new(whole, "is not a parameter of this method"))?;
+    let field = field.ok_or_else(|| FieldViolation::new(whole, NOT_A_PARAMETER))?;
     let key = field.json_name().to_owned();
     if let Some(rest) = rest {
         let Kind::Message(inner) = field.kind() else {
-            return Err(FieldViolation::new(whole, "is not a parameter of this method"));
+            return Err(FieldViolation::new(whole, NOT_A_PARAMETER));
         };
         let nested = fields.entry(key).or_insert_with(|| Json::Object(Map::new()));
         let Json::Object(nested) = nested else { return Err(twice(whole)) };
