@@ -115,7 +115,11 @@ pub(crate) async fn plan(
     } else {
         Vec::new()
     };
-    let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
+    let reads = |name: &str| definition.expressions().any(|(_, it)| it.variables.contains(name));
+    if reads("response_topic") || reads("correlation_data") {
+        host.environment.catalog.until_supported(Feature::REQUEST_VARIABLES).await?;
+    }
+    let reads_client_id = reads("client_id");
     let removed_filters =
         before.map(|before| removed_filters(before, &definition.target)).unwrap_or_default();
     let output = Output {

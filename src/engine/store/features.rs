@@ -87,4 +87,7 @@ impl Feature {
     pub const CALLS: Self = Self::since(FORMAT_11, "calls to devices");
     /// The API role `operator`, in tokens and in the role mappings of issuers.
     pub const OPERATOR_ROLE: Self = Self::since(FORMAT_11, "tokens and logins with the role operator");
+    /// Variables that the previous release cannot compile.
+    pub const REQUEST_VARIABLES: Self =
+        Self::since(FORMAT_11, "outputs that read response_topic or correlation_data");
 }

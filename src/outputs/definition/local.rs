@@ -15,8 +15,18 @@ use super::{Definition, check_filters};
 use crate::republishing::{NO_COMMANDS, kind_of};
 
 /// The variables whose text a publisher chooses, and that no topic rule restricts.
-const PUBLISHER_VARIABLES: [&str; 8] =
-    ["json", "text", "base64", "payload", "item", "properties", "content_type", "client_id"];
+const PUBLISHER_VARIABLES: [&str; 10] = [
+    "json",
+    "text",
+    "base64",
+    "payload",
+    "item",
+    "properties",
+    "content_type",
+    "client_id",
+    "response_topic",
+    "correlation_data",
+];
 
 /// A target that publishes into its output's own space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

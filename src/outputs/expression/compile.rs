@@ -43,6 +43,8 @@ const MESSAGE_VARIABLES: &[&str] = &[
     "payload",
     "index",
     "addressee",
+    "response_topic",
+    "correlation_data",
 ];
 const DEVICE_VARIABLES: &[&str] = &[
     "device",

@@ -7,16 +7,18 @@ use super::tree::{Expression, Term};
 use crate::datum::Datum;
 
 /// The variables of a message that are neither maps nor of a type that depends on the payload.
-const WITHOUT_FIELDS: [&str; 13] = [
+const WITHOUT_FIELDS: [&str; 15] = [
     "base64",
     "client_id",
     "content_type",
+    "correlation_data",
     "id",
     "index",
     "is_json",
     "levels",
     "payload",
     "qos",
+    "response_topic",
     "retained",
     "text",
     "time",

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::subject::{RenderedMessage, device_of, user_properties};
+use super::subject::{ReceiverProperties, RenderedMessage, device_of, user_properties};
 use crate::decode::Undecodable;
 use crate::definition::keys::RecordFormat;
 
@@ -45,6 +45,13 @@ struct JsonRecord<'a> {
     encoding: &'static str,
     payload: ShownPayload<'a>,
     user_properties: Vec<UserProperty<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_topic: Option<&'a str>,
+    /// In Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    correlation_data: Option<String>,
 }
 
 fn to_bytes(value: &impl Serialize) -> Bytes {
@@ -103,6 +110,8 @@ pub(super) fn formatted(
             };
             let user_properties =
                 user_properties(message).map(|(name, value)| UserProperty { name, value }).collect();
+            let ReceiverProperties { content_type, response_topic, correlation_data } =
+                ReceiverProperties::of(message);
             to_bytes(&JsonRecord {
                 id,
                 time: message.at.rfc3339(),
@@ -114,6 +123,9 @@ pub(super) fn formatted(
                 encoding,
                 payload,
                 user_properties,
+                content_type,
+                response_topic,
+                correlation_data: correlation_data.map(|data| STANDARD.encode(data)),
             })
         }
     }

@@ -23,7 +23,7 @@ use serde_json::{Map, Value as Json};
 use smol_str::SmolStr;
 
 use self::subject::RenderedMessage;
-pub(crate) use self::subject::{device_of, user_properties};
+pub(crate) use self::subject::{ReceiverProperties, device_of, user_properties};
 use crate::datum::{Datum, NotWritten};
 use crate::decode::{PayloadDecoder, Undecodable};
 use crate::definition::Definition;

@@ -25,11 +25,27 @@ pub(crate) fn user_properties(message: &QueuedMessage) -> impl Iterator<Item = (
     })
 }
 
-fn content_type(message: &QueuedMessage) -> Option<&str> {
-    Properties::from_checked(&message.properties).iter().find_map(|property| match property {
-        Property::ContentType(name) => Some(name),
-        _ => None,
-    })
+/// The MQTT 5 properties that tell a receiver how to read a message, and how to answer it.
+#[derive(Default)]
+pub(crate) struct ReceiverProperties<'a> {
+    pub content_type: Option<&'a str>,
+    pub response_topic: Option<&'a str>,
+    pub correlation_data: Option<&'a [u8]>,
+}
+
+impl<'a> ReceiverProperties<'a> {
+    pub fn of(message: &'a QueuedMessage) -> Self {
+        let mut found = Self::default();
+        for property in Properties::from_checked(&message.properties).iter() {
+            match property {
+                Property::ContentType(name) => found.content_type = Some(name),
+                Property::ResponseTopic(topic) => found.response_topic = Some(topic),
+                Property::CorrelationData(data) => found.correlation_data = Some(data),
+                _ => {}
+            }
+        }
+        found
+    }
 }
 
 /// The device of a message; empty if it has none.
@@ -133,7 +149,11 @@ impl<'a> RenderedMessage<'a> {
             "json" => self.decoded().clone()?,
             "is_json" => Datum::Bool(self.decoded().is_ok()),
             "properties" => Datum::texts(user_properties(message), budget)?,
-            "content_type" => text(content_type(message).unwrap_or_default())?,
+            "content_type" => text(ReceiverProperties::of(message).content_type.unwrap_or_default())?,
+            "response_topic" => text(ReceiverProperties::of(message).response_topic.unwrap_or_default())?,
+            "correlation_data" => {
+                Datum::bytes(ReceiverProperties::of(message).correlation_data.unwrap_or_default(), budget)?
+            }
             "client_id" => text(message.envelope.as_ref().map_or("", |envelope| &envelope.client_id))?,
             "device" => device_variable(device_of(message), self.device(), budget)?,
             "addressee" => self.addressee_variable()?,

@@ -17,7 +17,6 @@ use rookery_egress::secrets::Secrets;
 use rookery_egress::web::{WebAnswer, WebClient, WebSettings};
 use rookery_engine::clock;
 use rookery_engine::domain::hex;
-use rookery_engine::mqtt::properties::{Properties, Property};
 use zeroize::Zeroizing;
 
 use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
@@ -26,7 +25,7 @@ use crate::definition::Definition;
 use crate::definition::keys::RecordFormat;
 use crate::definition::secret_url::{self, SECRET_URL};
 use crate::definition::target::{HttpBody, HttpKeys, HttpMethod};
-use crate::record::device_of;
+use crate::record::{ReceiverProperties, device_of};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const JSON_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
@@ -137,17 +136,22 @@ impl HttpTarget {
         let BatchEntry { message, record, .. } = entry;
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, JSON)]);
         if self.format == RecordFormat::Raw {
-            let mut properties = Properties::from_checked(&message.properties).iter();
-            let kind = properties
-                .find_map(|it| if let Property::ContentType(kind) = it { Some(kind) } else { None });
-            insert(&mut headers, "content-type", kind.unwrap_or("application/octet-stream"));
-            insert(&mut headers, "rookery-id", &record.id);
+            let properties = ReceiverProperties::of(message);
+            let encoded = |topic: &[u8]| percent_encode(topic, ENCODED_IN_TOPICS).to_string();
             insert(
                 &mut headers,
-                "rookery-topic",
-                &percent_encode(&message.topic, ENCODED_IN_TOPICS).to_string(),
+                "content-type",
+                properties.content_type.unwrap_or("application/octet-stream"),
             );
+            insert(&mut headers, "rookery-id", &record.id);
+            insert(&mut headers, "rookery-topic", &encoded(&message.topic));
             insert(&mut headers, "rookery-device", device_of(message));
+            if let Some(topic) = properties.response_topic {
+                insert(&mut headers, "rookery-response-topic", &encoded(topic.as_bytes()));
+            }
+            if let Some(data) = properties.correlation_data {
+                insert(&mut headers, "rookery-correlation-data", &STANDARD.encode(data));
+            }
         }
         self.post(&record.id, headers, record.body.clone()).await
     }

@@ -1,5 +1,5 @@
 //! The MQTT bridge: [`sending`] to and [`receiving`] from another broker over one [`link`]. [`removed`] unsubscribes
-//! from the filters of earlier settings.
+//! from the filters of earlier settings, and [`response_topic`] translates where replies go.
 //!
 //! The client is built on the engine's codec. Client libraries either acknowledge incoming messages automatically, or
 //! hide which message a PUBACK belongs to. The bridge needs control of both to avoid losing messages.
@@ -7,6 +7,7 @@
 mod link;
 mod receiving;
 mod removed;
+mod response_topic;
 mod sending;
 
 use std::collections::VecDeque;
@@ -38,6 +39,7 @@ use crate::definition::target::MqttKeys;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
 use crate::loops::BridgeTrail;
+use crate::record::device_of;
 
 /// The reconnect backoff for a bridge with `receive` filters.
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
@@ -202,11 +204,11 @@ impl OutputTarget for BridgeTarget {
         let mut messages = VecDeque::new();
         for entries in batch.chunk_by(|one, next| std::ptr::eq(one.message, next.message)) {
             let message = entries[0].message;
-            let name = String::from_utf8_lossy(&message.topic);
-            let topic =
-                Arc::from(format!("{}{}", self.login.keys.prefix, name.strip_prefix('$').unwrap_or(&name)));
+            let (keys, name) = (&self.login.keys, String::from_utf8_lossy(&message.topic));
+            let topic = Arc::from(response_topic::remote_topic(keys, &name));
             let properties: Bytes =
                 message.properties_at(now).unwrap_or_else(|| message.properties_with_expiry(1));
+            let properties = response_topic::outbound(keys, device_of(message), &properties);
             let trail = BridgeTrail::of(Properties::from_checked(&properties), &message.payload);
             for entry in entries {
                 messages.push_back(RemoteMessage {

@@ -12,7 +12,9 @@ use rookery_engine::domain::placement::home_of_topic;
 use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::queue::command::QueueCommand;
 use rookery_engine::mqtt::packet::publish::PublishRef;
+use rookery_engine::mqtt::properties::Properties;
 
+use super::response_topic;
 use crate::dead_letters::{self, NotPublished};
 use crate::definition::target::MqttKeys;
 use crate::health::OutputHealth;
@@ -39,7 +41,9 @@ impl LocalSide {
 
     fn wanted(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
         let name = keys.local_topic(packet.topic)?;
-        let trail = BridgeTrail::of(packet.properties, packet.payload);
+        let properties = packet.properties.to_vec();
+        let properties = response_topic::inbound(keys, &self.output.space, &self.output.intake, &properties);
+        let trail = BridgeTrail::of(Properties::from_checked(&properties), packet.payload);
         (!trail.has_passed(&self.via)).then(|| {
             let (name, payload) = (Bytes::from(name), Bytes::copy_from_slice(packet.payload));
             let message = QueuedMessage::new(

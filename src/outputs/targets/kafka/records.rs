@@ -7,7 +7,7 @@ use bytes::BufMut as _;
 use rookery_engine::domain::timestamp::Timestamp;
 
 use crate::definition::target::KafkaCompression;
-use crate::record::user_properties;
+use crate::record::{ReceiverProperties, user_properties};
 use crate::targets::contract::BatchEntry;
 
 /// The bytes between a batch's length field and the data that its checksum covers.
@@ -51,6 +51,11 @@ impl KafkaBatch {
         }
         self.latest_ms = self.latest_ms.max(at_ms);
         let mut headers = BTreeMap::new();
+        let ReceiverProperties { content_type, response_topic, correlation_data } =
+            ReceiverProperties::of(message);
+        headers.extend(content_type.map(|name| ("content_type", name.as_bytes())));
+        headers.extend(response_topic.map(|topic| ("response_topic", topic.as_bytes())));
+        headers.extend(correlation_data.map(|data| ("correlation_data", data)));
         headers.extend(user_properties(message).map(|(name, value)| (name, value.as_bytes())));
         // These replace user properties of the same name, so that a device cannot forge them.
         headers.insert("id", record.id.as_bytes());
