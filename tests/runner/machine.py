@@ -143,6 +143,8 @@ class Installer:
         self._run = run
         # Tools are installed in parallel, and several need Go.
         self._go_lock = threading.Lock()
+        # Several tools also share a package.json, and two runs of npm in one directory damage each other's files.
+        self._npm_locks = {tool.npm: threading.Lock() for tool in TOOLS.values()}
         # For each requested tool, the packages that are still missing.
         self._missing: dict[str, list[str]] = {}
 
@@ -196,7 +198,8 @@ class Installer:
         if TOOLS[name].npm:
             folder = TESTS / TOOLS[name].npm
             command = ["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"]
-            self._install_once(name, folder / "package.json", command, stamp=folder / "node_modules/.installed")
+            with self._npm_locks[TOOLS[name].npm]:
+                self._install_once(name, folder / "package.json", command, stamp=folder / "node_modules/.installed")
         elif name in ("clippy", "rustfmt") and not install_component(name):
             self._missing[name].append(f"the rustup component {name}")
         elif name in downloads and not downloads[name]():
