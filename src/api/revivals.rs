@@ -48,7 +48,7 @@ fn revival(put: &Put, (item, at): &(Revived, Option<Timestamp>), is_skipped: boo
     let owner = owner_of(put);
     let subject = if credential.is_empty() { owner } else { format!("{kind} {credential} of {owner}") };
     let removal = at.map_or_else(
-        || "was revoked".to_owned(),
+        || if is_skipped { "was revoked" } else { "was removed" }.to_owned(),
         |at| format!("was deleted at {}", Timestamp::default().plus_seconds(at.seconds()).rfc3339()),
     );
     let text = match (is_skipped, item) {

@@ -41,7 +41,7 @@ class Homes(Fleet):
             device["labels"] = {"owner": owner}
         for name, kind in (("alice", USER), ("bob", USER), ("grafana", SERVICE)):
             self.registry["devices"].append({"id": name, "name": name, "passwords": self.registry["passwords"]} | kind)
-        self.change(rules=list(rules), **settings)
+        self.change(rules=list(rules), kept_labels=[], **settings)
 
     def open(self, login, client_id="", node=None, **options):
         client = RawClient.recording((node or self.node).ports["mqtt"], login, client_id, **options)
@@ -190,7 +190,7 @@ def permissions_apply_before_the_limit_of_stored_messages(stage):
     for device in ("pump", "pump-1"):
         homes.registry["devices"].append({"id": device, "name": f"new-{device}", "labels": {"owner": "bob"}})
     homes.registry["devices"][1]["labels"] = {}
-    homes.change(kept_labels=[])
+    homes.change()
     for device in ("d1", "d2", "d3", "d4", "pump", "pump-1"):
         homes.publish(f"$devices/{device}/state", device.encode(), device)
     for is_kept in (False, True):
@@ -307,6 +307,7 @@ def explanations(stage):
 def fleet_files_exports_and_backups(stage):
     homes = Homes(stage)
     homes.sell("d1", "bob")
+    del homes.registry["kept_labels"]
     for options, code in ((["--dry-run"], 0), ([], 1)):
         printed = homes.node.run("apply", "-f", homes.fleet(), *options, code=code)
         assert "owner" in printed and "warning" in printed.lower(), printed

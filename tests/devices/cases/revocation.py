@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from fleet_calls import AUTHORITIES, Fleet
-from nodes import cluster
+from nodes import Node, cluster
 from peers import answered, connect_once
 from plant import REGISTRY
 from rest import (
