@@ -183,7 +183,7 @@ fn twin(command: &TwinCommand) -> CommandEffect {
 fn mailbox(command: &MailboxAction) -> CommandEffect {
     match command {
         MailboxAction::Get { .. } | MailboxAction::List { .. } => Reads,
-        MailboxAction::Cancel(_) => Changes,
+        MailboxAction::Call(_) | MailboxAction::Cancel(_) => Changes,
         MailboxAction::Send(_) => AsksItself,
     }
 }

@@ -43,6 +43,7 @@ cases!(webhooks in webhooks {
     signatures,
     format_json,
     raw_and_lines,
+    requests_can_be_answered,
     format_trigger,
     stream_export,
     of_a_broker,

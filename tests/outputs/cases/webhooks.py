@@ -102,6 +102,20 @@ def raw_and_lines(stage):
     records = [json.loads(line) for line in request.body.splitlines()]
     same([it["payload"] for it in records], [encoded(BINARY), "two\nlines", {"a": 1}])
     same([it["id"] for it in records], [it.headers["rookery-id"] for it in requests])
+    assert not {"content_type", "response_topic", "correlation_data"} & records[0].keys(), records
+
+
+def requests_can_be_answered(stage):
+    """The Response Topic and the Correlation Data of an MQTT 5 request were in no record, header or variable."""
+    plant, raw, record, fields = Plant(stage), Receiver(stage), Receiver(stage), Receiver(stage)
+    chosen = {"to": "response_topic", "token": "correlation_data"}
+    plant.apply(raw=raw.output(format="raw"), record=record.output(), fields=fields.output(fields=chosen))
+    topic, token = "$devices/d1/commands/größe", encoded(BINARY)
+    plant.client().publish(1, properties=properties(ResponseTopic=topic, CorrelationData=BINARY, ContentType="a/b"))
+    headers = raw.until_accepted(1)[0].headers
+    same([urllib.parse.unquote(headers["rookery-response-topic"]), headers["rookery-correlation-data"]], [topic, token])
+    same([record.records(1)[0][it] for it in ("response_topic", "correlation_data", "content_type")], [topic, token, "a/b"])
+    same(fields.records(1), [{"to": topic, "token": token}])
 
 
 def format_trigger(stage):
