@@ -33,8 +33,10 @@ pub struct Release {
 }
 
 impl Default for Release {
+    /// Writes the newest format that changed anything in this package.
     fn default() -> Release {
-        Release { version: String::new(), formats: Formats::new(FIRST, FIRST) }
+        let formats = Formats::new(FORMAT_OF_COMPRESSED_SNAPSHOTS, FORMAT_OF_COMPRESSED_SNAPSHOTS);
+        Release { version: String::new(), formats }
     }
 }
 

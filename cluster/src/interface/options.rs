@@ -34,7 +34,7 @@ pub struct NodeOptions {
     pub rejoin_advice: Option<String>,
     /// Asked on the leader before a rejoining node replaces its old member. By default, nothing is lost.
     pub removal_loss: RemovalLoss,
-    /// The running release. Default: an empty version that writes format 1.
+    /// The running release. Default: [`Release::default`].
     pub release: Release,
     /// Peer networking settings. Default `None`: a standalone node.
     pub peers: Option<PeerOptions>,

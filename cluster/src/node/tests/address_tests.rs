@@ -7,11 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::disk_tests::Counter;
-use super::membership_tests::{self, Peer, listener, settings, start_release, three};
+use super::membership_tests::{self, Peer, listener, settings, start_with, three};
 use super::testbed::{Machines, copy_files, until};
 use crate::interface::effects::Effects;
 use crate::interface::error::{ClusterStartError, DuplicateNode};
-use crate::interface::formats::Formats;
 use crate::interface::options::{NodeOptions, PeerOptions};
 use crate::interface::peer::NoPeers;
 use crate::node::ClusterNode;
@@ -78,7 +77,7 @@ async fn a_copy_starts_at_a_new_address_only_after_the_original_has_stopped() {
     original.propose().await;
 
     original.node.die().await;
-    let moved = start_release("c", copy.path(), settings(listener().0, &[], None), Formats::new(1, 1)).await;
+    let moved = start_with("c", copy.path(), settings(listener().0, &[], None)).await;
     until_all_serve_and_reach_each_other(&[&peers[0], &peers[1], &moved]).await;
 
     // Under a new name for the same socket, a node finds only itself at its recorded address.
@@ -87,7 +86,7 @@ async fn a_copy_starts_at_a_new_address_only_after_the_original_has_stopped() {
     let socket = super::testbed::bind(&address.to_string());
     let renamed =
         PeerOptions { advertise: format!("localhost:{}", address.port()), ..settings(socket, &[], None) };
-    peers.push(start_release("c", copy.path(), renamed, Formats::new(1, 1)).await);
+    peers.push(start_with("c", copy.path(), renamed).await);
     for peer in peers {
         peer.end().await;
     }
@@ -113,7 +112,7 @@ impl StaleName {
     async fn start(&self, ip: &str, dir: &Path, join: &[String], expect_voters: Option<u8>) -> Peer {
         let socket = TcpListener::bind((ip, self.port)).unwrap();
         let options = PeerOptions { advertise: self.address(), ..settings(socket, join, expect_voters) };
-        start_release(&format!("n{}", self.port), dir, options, Formats::new(1, 1)).await
+        start_with(&format!("n{}", self.port), dir, options).await
     }
 }
 
@@ -135,7 +134,7 @@ async fn until_all_serve_and_reach_each_other(peers: &[&Peer]) {
 async fn members_with_stale_dns_names_are_dialled_at_their_source_ip() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (socket, address) = listener();
-    let first = start_release("first", dirs[0].path(), settings(socket, &[], None), Formats::new(1, 1)).await;
+    let first = start_with("first", dirs[0].path(), settings(socket, &[], None)).await;
     let (names, join) = ([StaleName::new(), StaleName::new()], [address]);
     let second = names[0].start("127.0.0.2", dirs[1].path(), &join, None).await;
     let third = names[1].start("127.0.0.3", dirs[2].path(), &join, None).await;
@@ -153,10 +152,9 @@ async fn a_cluster_bootstraps_despite_a_stale_dns_name() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (name, (one, at_one), (two, at_two)) = (StaleName::new(), listener(), listener());
     let join = [at_one, at_two, name.address()];
-    let formats = Formats::new(1, 1);
     // These names sort last, so both nodes must join through the third.
-    let one = start_release("y", dirs[0].path(), settings(one, &join, Some(3)), formats).await;
-    let two = start_release("z", dirs[1].path(), settings(two, &join, Some(3)), formats).await;
+    let one = start_with("y", dirs[0].path(), settings(one, &join, Some(3))).await;
+    let two = start_with("z", dirs[1].path(), settings(two, &join, Some(3))).await;
     let founder = name.start("127.0.0.2", dirs[2].path(), &join, Some(3)).await;
     until_all_serve_and_reach_each_other(&[&founder, &one, &two]).await;
     assert_eq!(founder.id(), 1);

@@ -326,7 +326,7 @@ async fn a_broken_link_keeps_one_node_evicted_until_it_recovers() {
         })
     };
     let row = until("report of the node that stays", reported).await;
-    assert_eq!(row.formats, Some(crate::Formats::new(1, 1)));
+    assert_eq!(row.formats, Some(crate::Release::default().formats));
     assert!(row.version == "test" && row.epoch == Some(epochs[&pair[0]]));
     first_misses_second.await;
     cluster.serves_again(pair[1], epochs[&pair[1]]).await;

@@ -53,8 +53,8 @@ pub(super) fn settings(
     }
 }
 
-async fn start_with(name: &str, dir: &Path, listen: PeerOptions) -> Peer {
-    start_release(name, dir, listen, Formats::new(1, 1)).await
+pub(super) async fn start_with(name: &str, dir: &Path, listen: PeerOptions) -> Peer {
+    start_release(name, dir, listen, crate::Release::default().formats).await
 }
 
 pub(super) async fn start_release(name: &str, dir: &Path, listen: PeerOptions, formats: Formats) -> Peer {

@@ -1,13 +1,12 @@
 //! Tests when the epoch of a removed node ends.
 
-use super::membership_tests::{Peer, listener, settings, start_release, until};
-use crate::interface::formats::Formats;
+use super::membership_tests::{Peer, listener, settings, start_with, until};
 use crate::interface::options::{LEASE_RANGE, PeerOptions};
 
 /// Starts a node whose lease outlasts the timeout of [`until`], so that only a confirmation ends its epoch in time.
 async fn start_serving(name: &str, dir: &std::path::Path, join: &[String]) -> Peer {
     let settings = PeerOptions { lease: Some(*LEASE_RANGE.end()), ..settings(listener().0, join, None) };
-    let peer = start_release(name, dir, settings, Formats::new(1, 2)).await;
+    let peer = start_with(name, dir, settings).await;
     until("the node serves", || peer.node.lease().is_valid()).await;
     peer
 }
@@ -45,7 +44,7 @@ async fn a_node_that_is_removed_before_its_first_entry_learns_of_the_removal() {
     let join = [leader.node.peer_address().unwrap().to_string()];
     let (_silent, advertise) = listener();
     let unreachable = PeerOptions { advertise, ..settings(listener().0, &join, None) };
-    let removed = start_release("b", dirs[1].path(), unreachable, Formats::new(1, 2)).await;
+    let removed = start_with("b", dirs[1].path(), unreachable).await;
     until("the node is admitted", || removed.id() != 0).await;
 
     leader.node.remove(removed.id()).await.unwrap();

@@ -94,7 +94,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
         let local_member = Arc::new(OnceLock::from(local_member));
         let applied = Applied::new(
             Arc::clone(&local_member),
-            crate::Formats::new(1, 1),
+            crate::Release::default().formats,
             crate::Effects::new(),
             Arc::default(),
             crate::Links::default(),
