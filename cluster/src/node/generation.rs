@@ -83,9 +83,7 @@ fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), Cluster
     let snapshots = Arc::clone(&shared.local_member().snapshots);
     let (covered, syncs) = (snapshots.covered(), Arc::clone(&shared.options.sync_observer));
     let covers = Arc::new(move |index| snapshots.current_index() >= Some(index));
-    if !shared.local_member().identity.is_initialized() {
-        LogStore::discard_unfinished(&shared.log_path())?;
-    }
+    LogStore::prepare(&shared.log_path(), shared.local_member().identity.is_initialized())?;
     let log = LogStore::open(&shared.log_path(), covered.as_ref(), covers, syncs)?;
     let committed = log.committed().map_or(0, |id| id.index);
     let entries = committed.saturating_sub(shared.machine.applied_index().unwrap_or_default());

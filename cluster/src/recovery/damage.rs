@@ -14,6 +14,7 @@ use crate::interface::system_clock::time_of_day_ms;
 use crate::storage::files::{
     create_directory, damaged_file, file_error, io_error, is_damage_or_bad_sector, sync_parent, unused_path,
 };
+use crate::storage::identity;
 use crate::storage::log_store::salvage::{self, IntactLog};
 use crate::storage::snapshot::format::{FormatError, Verified};
 use crate::storage::snapshot::store;
@@ -36,8 +37,9 @@ pub fn find(data_dir: &Path) -> io::Result<Option<String>> {
 
 fn check(data_dir: &Path) -> io::Result<()> {
     let log = data_dir.join("log");
+    let is_new = identity::is_uninitialized(data_dir);
     // The log comes first, because a node writes a snapshot before it purges the log.
-    let purged = if salvage::is_supported(&log)? { salvage::check(&log)? } else { None };
+    let purged = if salvage::is_supported(&log)? { salvage::check(&log, is_new)? } else { None };
     let snapshot = store::files(data_dir)?.pop().map(|(_, path)| read_snapshot(&path)).transpose()?;
     let covered = snapshot.and_then(|snapshot| snapshot.header.last_log_id).map(|id| id.index);
     match purged {

@@ -18,8 +18,6 @@ use crate::interface::error::ClusterStartError;
 use crate::pki::PeerIdentity;
 use crate::storage::files::{block_in_place, create_directory, io_error, write_atomically};
 
-/// The format of a directory that every release can open.
-const FIRST_IDENTITY_FORMAT: u32 = 1;
 /// The newest format: the log may be in segments. Release 0.4.0 refuses such a directory before it touches the log.
 const IDENTITY_FORMAT: u32 = 2;
 
@@ -58,7 +56,7 @@ impl NodeIdentity {
     /// The identity of a node that has just joined a cluster.
     pub(crate) fn new(cluster_id: &str, node_id: u64) -> NodeIdentity {
         NodeIdentity {
-            format: FIRST_IDENTITY_FORMAT,
+            format: IDENTITY_FORMAT,
             cluster_id: cluster_id.to_owned(),
             node_id,
             incarnation: 1,
@@ -204,6 +202,11 @@ impl DataDir {
 pub(crate) fn membership_of(data_dir: &Path) -> Result<Option<PeerIdentity>, ClusterStartError> {
     let identity = read(data_dir)?;
     Ok(identity.map(|NodeIdentity { cluster_id, node_id, .. }| PeerIdentity { cluster_id, node_id }))
+}
+
+/// Whether the directory's log may never have held a vote. Does not lock the directory.
+pub(crate) fn is_uninitialized(data_dir: &Path) -> bool {
+    matches!(read(data_dir), Ok(Some(identity)) if !identity.initialized)
 }
 
 /// The path of the recovery plan. The file exists only while a recovery is unfinished.

@@ -213,11 +213,11 @@ async fn lost_files_are_noticed() {
     std::fs::rename(data.join("log"), data.join("elsewhere")).unwrap();
     let mark = std::fs::read(data.join("log.mark")).unwrap();
     let error = refused(dir.path()).await;
-    assert!(matches!(error, ClusterStartError::LogTruncated { .. }), "{error}");
+    assert!(matches!(error, ClusterStartError::Log { .. }), "{error}");
     std::fs::remove_file(data.join("log.mark")).unwrap();
     let error = refused(dir.path()).await;
     assert!(matches!(error, ClusterStartError::LogMissing { .. }), "{error}");
-    std::fs::remove_dir_all(data.join("log")).unwrap();
+    assert!(!data.join("log").exists(), "a refused start creates no log");
     std::fs::rename(data.join("elsewhere"), data.join("log")).unwrap();
     std::fs::write(data.join("log.mark"), mark).unwrap();
 
@@ -234,13 +234,13 @@ async fn a_flipped_bit_in_the_log_is_noticed() {
         node.propose(command(number, 300)).await.unwrap();
     }
     node.shutdown().await;
-    let journal = dir.path().join("data/log/0.jnl");
-    let whole = std::fs::read(&journal).unwrap();
+    let segment = dir.path().join("data/log/0000000000000001.log");
+    let whole = std::fs::read(&segment).unwrap();
     let used = whole.iter().rposition(|byte| *byte != 0).unwrap();
     for step in 1..20 {
         let mut damaged = whole.clone();
         damaged[used * step / 20] ^= 1;
-        std::fs::write(&journal, &damaged).unwrap();
+        std::fs::write(&segment, &damaged).unwrap();
         match ClusterNode::start(
             options(dir.path()),
             Arc::new(Register::default()),
@@ -249,11 +249,7 @@ async fn a_flipped_bit_in_the_log_is_noticed() {
         )
         .await
         {
-            Err(
-                ClusterStartError::Log { .. }
-                | ClusterStartError::LogTruncated { .. }
-                | ClusterStartError::LogMissing { .. },
-            ) => {}
+            Err(ClusterStartError::Log { .. }) => {}
             Err(other) => panic!("byte {}: unexpected {other}", used * step / 20),
             Ok(_) => panic!("byte {}: started with a damaged log", used * step / 20),
         }

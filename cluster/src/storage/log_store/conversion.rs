@@ -22,16 +22,23 @@ const RECORD_BYTES: Threshold = Threshold::new(if cfg!(test) { 100 } else { 1024
 const STEP_RECORDS: usize = 4;
 
 /// Whether the log in `path` is in segments. A mark without its files counts, so that their loss is reported.
-pub(super) fn is_converted(path: &Path) -> io::Result<bool> {
+pub(super) fn is_segmented(path: &Path) -> io::Result<bool> {
     let files = SegmentDirectory::new(path.to_owned());
     Ok(SegmentMark::read(&files)?.is_some()
         || path.try_exists()? && !legacy::exists(path)? && !files.list()?.is_empty())
 }
 
-/// Opens a converted log, and finishes the cleanup that a crash may have interrupted.
-pub(super) fn open_converted(path: &Path) -> Result<SegmentLog, LogError> {
+/// Whether `path` holds no log of either kind.
+pub(super) fn is_absent(path: &Path) -> io::Result<bool> {
+    let is_empty = !path.try_exists()? || std::fs::read_dir(path)?.next().is_none();
+    Ok(is_empty && !path.with_extension("mark").try_exists()?)
+}
+
+/// Opens a log in segments, and finishes the cleanup of a conversion that a crash may have interrupted.
+pub(super) fn open_segments(path: &Path) -> Result<SegmentLog, LogError> {
     let log = SegmentLog::open(Arc::new(SegmentDirectory::new(path.to_owned())))?;
-    if log.state()?.vote.is_none() {
+    // A new log has no vote yet. Beside the files of a database, segments without a vote are an unfinished copy.
+    if log.state()?.vote.is_none() && legacy::has_files(path) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the vote is missing").into());
     }
     legacy::remove_leftovers(path);

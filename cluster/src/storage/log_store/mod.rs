@@ -4,8 +4,8 @@
 //! as soon as `append` returns: from [`tail`] until they are durable, and from the [`backend`] afterwards. The log is
 //! purged only up to a snapshot on disk. At startup, [`follow`] resets a log that ends before the newest snapshot.
 //!
-//! The backend is a [`segment_log`]. A log starts in the [`legacy`] format, which earlier releases can read, until its
-//! cluster can no longer be rolled back. [`conversion`] then copies it.
+//! The backend is a [`segment_log`]. A log that an earlier release has left in the [`legacy`] format stays in it until
+//! its cluster can no longer be rolled back. [`conversion`] then copies it.
 //!
 //! After [`LogStore::close`] the files are closed even if handles still exist; those return errors.
 //!
@@ -39,9 +39,11 @@ use tokio::sync::watch;
 use crate::entries::raft::{Entry, LogId, StorageError, Vote};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::SyncObserver;
-use crate::storage::files::{block_in_place, io_error};
+use crate::storage::files::{block_in_place, create_directory, io_error};
+use crate::storage::segments::SegmentDirectory;
 use backend::{LogBackend, LogError, LogState};
 use legacy::LegacyLog;
+use segment_log::SegmentLog;
 use tail::Tail;
 pub use tail::cached_log_bytes;
 use writer::{LogWriter, SharedBackend};
@@ -74,7 +76,7 @@ pub(crate) type Covers = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 struct OpenedLog {
     backend: Arc<dyn LogBackend>,
     state: LogState,
-    is_converted: bool,
+    is_segmented: bool,
 }
 
 impl LogStore {
@@ -92,12 +94,20 @@ impl LogStore {
         LogStore::start(path, open_files(path, covered)?, covers, syncs)
     }
 
-    /// Deletes a log that was never completely created. Only for a log that is not known to have held a vote.
+    /// Call this before a start opens the log. `is_initialized` tells whether the log is known to have held a vote.
+    /// If so, the log must exist. If not, a legacy log that was never completely created is deleted.
     ///
     /// # Errors
-    /// When the files cannot be deleted.
-    pub(crate) fn discard_unfinished(path: &Path) -> Result<(), ClusterStartError> {
-        legacy::discard_unfinished(path).map_err(io_error("remove", path))
+    /// When the log is missing, or its files cannot be read or deleted.
+    pub(crate) fn prepare(path: &Path, is_initialized: bool) -> Result<(), ClusterStartError> {
+        let is_absent = conversion::is_absent(path).map_err(io_error("read", path))?;
+        if is_initialized && is_absent {
+            return Err(ClusterStartError::LogMissing { path: path.to_owned() });
+        }
+        if !is_initialized && !is_absent && !conversion::is_segmented(path).map_err(io_error("read", path))? {
+            legacy::discard_unfinished(path).map_err(io_error("remove", path))?;
+        }
+        Ok(())
     }
 
     fn start(
@@ -106,14 +116,14 @@ impl LogStore {
         covers: Covers,
         syncs: SyncObserver,
     ) -> Result<LogStore, ClusterStartError> {
-        let OpenedLog { backend, state, is_converted } = opened;
+        let OpenedLog { backend, state, is_segmented } = opened;
         let backend = Arc::new(RwLock::new(Some(backend)));
         let failure = Arc::new(watch::channel(None).0);
         let tail = Arc::new(Mutex::new(Tail::default()));
         let writer = LogWriter::spawn(
             path,
             Arc::clone(&backend),
-            is_converted,
+            is_segmented,
             Arc::clone(&tail),
             Arc::clone(&failure),
             syncs,
@@ -128,6 +138,15 @@ impl LogStore {
     #[cfg(test)]
     pub(crate) fn open_alone(path: &Path) -> Result<LogStore, ClusterStartError> {
         LogStore::open(path, None, Arc::new(|_| true), Arc::new(|_| {}))
+    }
+
+    /// Like [`Self::open_alone`], but creates a missing log as releases up to 0.10.0 do.
+    #[cfg(test)]
+    pub(crate) fn open_legacy(path: &Path) -> Result<LogStore, ClusterStartError> {
+        if !path.exists() {
+            LegacyLog::open(path)?;
+        }
+        LogStore::open_alone(path)
     }
 
     /// Becomes `Some(reason)` when a write has failed. The log takes no further write until it is reopened.
@@ -231,20 +250,25 @@ impl LogStore {
     }
 }
 
-/// Checks and opens the log files in `path`, and reconciles the log with the snapshot that ends at `covered`.
+/// Checks and opens the log in `path`, or creates it, and reconciles it with the snapshot that ends at `covered`.
 fn open_files(path: &Path, covered: Option<&LogId>) -> Result<OpenedLog, ClusterStartError> {
     let failed =
         |error: LogError| ClusterStartError::Log { path: path.to_owned(), reason: error.to_string() };
-    let is_converted = conversion::is_converted(path).map_err(|error| failed(error.into()))?;
-    let backend: Arc<dyn LogBackend> = match is_converted {
-        true => Arc::new(conversion::open_converted(path).map_err(failed)?),
-        false => Arc::new(LegacyLog::open(path)?),
+    let is_new = conversion::is_absent(path).map_err(|error| failed(error.into()))?;
+    let is_segmented = is_new || conversion::is_segmented(path).map_err(|error| failed(error.into()))?;
+    let backend: Arc<dyn LogBackend> = if is_new {
+        create_directory(path).map_err(io_error("create", path))?;
+        Arc::new(SegmentLog::create(Arc::new(SegmentDirectory::new(path.to_owned()))))
+    } else if is_segmented {
+        Arc::new(conversion::open_segments(path).map_err(failed)?)
+    } else {
+        Arc::new(LegacyLog::open(path)?)
     };
     if let Some(covered) = covered {
         follow::follow(&*backend, covered).map_err(failed)?;
     }
     let state = backend.state().map_err(failed)?;
-    Ok(OpenedLog { backend, state, is_converted })
+    Ok(OpenedLog { backend, state, is_segmented })
 }
 
 fn read_error(error: &LogError) -> StorageError {

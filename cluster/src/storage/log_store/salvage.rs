@@ -24,14 +24,14 @@ const ENTRIES_KEY: u8 = 0x22;
 
 /// Whether the log is in segments. A legacy log cannot be read without changing it.
 pub(crate) fn is_supported(path: &Path) -> io::Result<bool> {
-    conversion::is_converted(path)
+    conversion::is_segmented(path)
 }
 
-/// Runs the checks of a start, and returns the last purged entry.
-pub(crate) fn check(path: &Path) -> io::Result<Option<LogId>> {
+/// Runs the checks of a start, and returns the last purged entry. A log that `is_new` needs no vote.
+pub(crate) fn check(path: &Path, is_new: bool) -> io::Result<Option<LogId>> {
     let log = SegmentLog::open(Arc::new(ReadOnlySegments::new(path)));
     match log.and_then(|log| log.state()) {
-        Ok(state) if state.vote.is_none() => Err(damaged_file(path, "the vote is missing")),
+        Ok(state) if state.vote.is_none() && !is_new => Err(damaged_file(path, "the vote is missing")),
         Ok(state) => Ok(state.purged),
         Err(LogError::Io(error)) => Err(error),
         Err(hole @ LogError::Hole { .. }) => Err(damaged_file(path, hole)),
@@ -217,7 +217,7 @@ mod tests {
             let mut damaged = intact.clone();
             damaged[offset] ^= 0x40;
             fs::write(&file, &damaged).unwrap();
-            assert!(is_damage_or_bad_sector(&check(&path).unwrap_err()), "byte {offset}");
+            assert!(is_damage_or_bad_sector(&check(&path, false).unwrap_err()), "byte {offset}");
             let log = IntactLog::read(&path, None).unwrap();
             assert_eq!((log.known_end, log.dropped_bytes > 0), (12, log.end() < 12));
             ends.push(log.end());
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(IntactLog::read(&path, Some(other)).unwrap().end(), 2);
         assert_eq!(IntactLog::read(&path, Some(id(5))).unwrap().end(), 6);
         IntactLog::read(&path, Some(id(1))).unwrap().write(&copy, 50).unwrap();
-        let state = conversion::open_converted(&copy).unwrap().state().unwrap();
+        let state = conversion::open_segments(&copy).unwrap().state().unwrap();
         assert_eq!(
             (state.purged, state.last, state.vote),
             (Some(id(1)), Some(id(3)), Some(Vote::new(50, 0)))
@@ -251,7 +251,7 @@ mod tests {
         let files = three_segments(&path);
         let torn = [fs::read(files.path_of(3)).unwrap(), b"half a record".to_vec()].concat();
         fs::write(files.path_of(3), &torn).unwrap();
-        assert_eq!(check(&path).unwrap(), None);
+        assert_eq!(check(&path, false).unwrap(), None);
         assert_eq!(fs::read(files.path_of(3)).unwrap(), torn);
     }
 }

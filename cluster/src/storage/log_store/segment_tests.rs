@@ -21,6 +21,7 @@ use super::{LogStore, open_files};
 use crate::entries::raft::{Entry, LogId, Vote};
 use crate::entries::record;
 use crate::storage::segments::SegmentDirectory;
+use crate::storage::segments::format::HEADER_BYTES;
 use crate::storage::test_damage::{FileDamage, files_below};
 
 fn log_id(term: u64, index: u64) -> LogId {
@@ -169,7 +170,7 @@ fn a_crash_at_any_step_of_a_conversion_loses_nothing() {
         let expected = content(&legacy);
         drop((legacy, conversion));
         let opened = open_files(&path, None).unwrap();
-        assert_eq!((opened.is_converted, content(&*opened.backend)), (false, expected.clone()));
+        assert_eq!((opened.is_segmented, content(&*opened.backend)), (false, expected.clone()));
         drop(opened);
 
         // Without its version file, the database counts as retired. That must not expose an unfinished copy.
@@ -177,7 +178,7 @@ fn a_crash_at_any_step_of_a_conversion_loses_nothing() {
         fs::remove_file(path.join("version")).unwrap();
         if is_complete {
             let opened = open_files(&path, None).unwrap();
-            assert_eq!((opened.is_converted, content(&*opened.backend)), (true, expected));
+            assert_eq!((opened.is_segmented, content(&*opened.backend)), (true, expected));
             assert_eq!(files_below(&path).len(), segments(&path).len());
             assert!(crash_after > 2, "the copy took several steps");
             return;
@@ -190,10 +191,10 @@ fn a_crash_at_any_step_of_a_conversion_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_running_log_is_converted_only_when_allowed_and_survives_a_truncation() {
+async fn a_running_log_is_segmented_only_when_allowed_and_survives_a_truncation() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
-    let mut log = LogStore::open_alone(&path).unwrap();
+    let mut log = LogStore::open_legacy(&path).unwrap();
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
     log.blocking_append((0..400).map(|index| entry(1, index))).await.unwrap();
     log.blocking_append([entry(1, 400)]).await.unwrap();
@@ -203,7 +204,7 @@ async fn a_running_log_is_converted_only_when_allowed_and_survives_a_truncation(
     log.blocking_append([entry(1, 401)]).await.unwrap();
     log.truncate(log_id(1, 10)).await.unwrap();
     let mut next = 10;
-    while !conversion::is_converted(&path).unwrap() {
+    while !conversion::is_segmented(&path).unwrap() {
         assert!(next < 1000, "the copy never catches up");
         log.blocking_append([entry(2, next)]).await.unwrap();
         next += 1;
@@ -283,10 +284,61 @@ fn only_a_log_that_was_never_completely_created_is_discarded() {
     for name in ["lock", "0.jnl"] {
         fs::write(path.join(name), "").unwrap();
     }
-    LogStore::discard_unfinished(&path).unwrap();
+    LogStore::prepare(&path, false).unwrap();
     let vote = Some(Vote::new(1, 1));
     LegacyLog::open(&path).unwrap().write(LogChanges { vote, ..LogChanges::default() }).unwrap();
 
-    LogStore::discard_unfinished(&path).unwrap();
+    LogStore::prepare(&path, false).unwrap();
     assert_eq!(LegacyLog::open(&path).unwrap().state().unwrap().vote, vote);
+}
+
+/// A power cut can leave any part of the first write, and the mark is not synced with it.
+#[test]
+fn a_new_log_opens_after_a_power_cut_at_any_byte_of_its_first_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let reopen = || {
+        LogStore::prepare(&path, false).unwrap();
+        open_files(&path, None).unwrap().backend
+    };
+    drop(reopen());
+    let log = reopen();
+    // A founder writes its first entry before its first vote.
+    log.write(LogChanges { vote: None, ..append(1, 0..1) }).unwrap();
+    let (segment, whole) = (segments(&path).pop().unwrap(), content(&*log));
+    let mut written = fs::read(&segment).unwrap();
+    // Until the fsync, the header claims no record.
+    let length = HEADER_BYTES.to_le_bytes();
+    written[8..24].copy_from_slice(&[length, xxhash_rust::xxh3::xxh3_64(&length).to_le_bytes()].concat());
+    for kept in 0..=written.len() {
+        for lost in [Vec::new(), vec![0; written.len() - kept]] {
+            // The header lies in one sector.
+            let kept = if kept < HEADER_BYTES as usize && !lost.is_empty() { 0 } else { kept };
+            segments(&path).into_iter().for_each(|file| fs::remove_file(file).unwrap());
+            fs::remove_file(path.with_extension("mark")).unwrap();
+            let left = [&written[..kept], &lost].concat();
+            fs::write(&segment, &left).unwrap();
+            let log = reopen();
+            let found = content(&*log);
+            assert_eq!(
+                found,
+                if left == written { whole.clone() } else { Default::default() },
+                "{kept} bytes"
+            );
+            log.write(append(2, next_index(found.0.last)..3)).unwrap();
+            assert_eq!(content(&*reopen()), content(&*log), "{kept} bytes");
+            assert_eq!(files_below(&path).len(), segments(&path).len(), "no database is created");
+        }
+    }
+}
+
+/// The identity file learns of the first vote only afterwards, and the node must not vote twice.
+#[test]
+fn a_new_log_keeps_its_first_vote_without_its_mark() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    open_files(&path, None).unwrap().backend.write(append(7, 0..1)).unwrap();
+    fs::remove_file(path.with_extension("mark")).unwrap();
+    LogStore::prepare(&path, false).unwrap();
+    assert_eq!(open_files(&path, None).unwrap().state.vote, Some(Vote::new_committed(7, 1)));
 }

@@ -1,23 +1,19 @@
 //! The Raft library's own storage conformance suite, run against the log and the state machine together.
 
 use std::io::{Read, Write};
-use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use openraft::testing::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use super::backend::LogState;
-use super::segment_log::SegmentLog;
-use super::{LogStore, OpenedLog};
+use super::LogStore;
 use crate::entries::raft::{StorageError, TypeConfig};
 use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::{Machine, StateMachine};
 use crate::storage::identity::{IdentityFile, NodeIdentity};
 use crate::storage::local_member::LocalMember;
-use crate::storage::segments::SegmentDirectory;
 use crate::storage::snapshot::store::SnapshotStore;
 use crate::{interface::disk_space::StatvfsProbe, storage::disk::DiskGuard};
 
@@ -51,16 +47,8 @@ impl SnapshotView for Empty {
     }
 }
 
-/// A log in segments without a vote, which no node has but the suite expects.
-fn empty_segment_log(path: &Path) -> LogStore {
-    std::fs::create_dir(path).unwrap();
-    let backend = Arc::new(SegmentLog::create(Arc::new(SegmentDirectory::new(path.to_owned()))));
-    let opened = OpenedLog { backend, state: LogState::default(), is_converted: true };
-    LogStore::start(path, opened, Arc::new(|_| true), Arc::new(|_| {})).unwrap()
-}
-
 struct Builder {
-    is_converted: bool,
+    is_segmented: bool,
 }
 
 /// Closes the log before its directory is deleted.
@@ -79,8 +67,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
     async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        let log =
-            if self.is_converted { empty_segment_log(&path) } else { LogStore::open_alone(&path).unwrap() };
+        let log = if self.is_segmented { LogStore::open_alone(&path) } else { LogStore::open_legacy(&path) }
+            .unwrap();
         let guard = DiskGuard::new(Arc::new(StatvfsProbe), dir.path(), Some(0)).unwrap();
         let (snapshots, _none) = SnapshotStore::open(dir.path(), "suite", 1, Arc::new(guard)).unwrap();
         let local_member = LocalMember {
@@ -107,7 +95,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
 
 #[test]
 fn storage_conforms_to_the_raft_library() {
-    for is_converted in [false, true] {
-        Suite::test_all(Builder { is_converted }).unwrap();
+    for is_segmented in [false, true] {
+        Suite::test_all(Builder { is_segmented }).unwrap();
     }
 }

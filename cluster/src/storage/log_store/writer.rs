@@ -102,7 +102,7 @@ impl LogWriter {
     pub(super) fn spawn(
         path: &Path,
         backend: SharedBackend,
-        is_converted: bool,
+        is_segmented: bool,
         tail: Arc<Mutex<Tail>>,
         failure: Arc<watch::Sender<Option<String>>>,
         syncs: SyncObserver,
@@ -112,7 +112,7 @@ impl LogWriter {
         let mut worker = Worker {
             path: path.to_owned(),
             backend,
-            format: if is_converted { LogFormat::Segments(None) } else { LogFormat::Legacy(Instant::now()) },
+            format: if is_segmented { LogFormat::Segments(None) } else { LogFormat::Legacy(Instant::now()) },
             may_convert: Arc::clone(&may_convert),
             tail,
             failure,
@@ -470,6 +470,7 @@ mod tests {
     async fn a_legacy_log_syncs_a_commit_position_although_no_write_follows() {
         let (dir, (synced, syncs)) = (tempfile::tempdir().unwrap(), channel());
         let observer = Arc::new(move |_time| synced.send(()).unwrap());
+        LogStore::open_legacy(&dir.path().join("log")).unwrap().close();
         let mut log = LogStore::open(&dir.path().join("log"), None, Arc::new(|_| true), observer).unwrap();
         for index in 0..2 {
             log.save_committed(Some(LogId::new(CommittedLeaderId::new(1, 1), index))).await.unwrap();

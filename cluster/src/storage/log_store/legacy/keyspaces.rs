@@ -52,7 +52,7 @@ mod tests {
         let log = directory.path().join("log");
         // The second opening removes outdated manifests.
         for _ in 0..2 {
-            LogStore::open_alone(&log).unwrap().close();
+            LogStore::open_legacy(&log).unwrap().close();
         }
         mark::Mark::open(&log, Some(0)).unwrap();
         let mut files = files_below(&log.join("keyspaces"));
@@ -61,7 +61,7 @@ mod tests {
         for path in &files {
             for damage in FileDamage::ALL {
                 let original = damage.apply(path);
-                let error = LogStore::open_alone(&log).err().unwrap().to_string();
+                let error = LogStore::open_legacy(&log).err().unwrap().to_string();
                 assert!(error.contains(path.to_str().unwrap()), "{damage:?} {path:?}: {error}");
                 fs::write(path, original).unwrap();
             }

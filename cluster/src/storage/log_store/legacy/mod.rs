@@ -1,5 +1,5 @@
-//! The log of data formats 1 to 4: a fjall [`database`]. Every new directory starts with this log, and converts it once
-//! the cluster writes format 5.
+//! The log of data formats 1 to 4: a fjall [`database`]. Only earlier releases create this log. A node converts it
+//! once its cluster has switched to format 5 or later.
 //!
 //! Several checks run when it is opened. [`mark`] stores the last durable index, to detect a log that has lost entries.
 //! [`journal`] tells a torn record from damage before fjall opens its files, and [`keyspaces`] verifies fjall's other
@@ -91,21 +91,27 @@ pub(super) fn retire(path: &Path) -> io::Result<()> {
     fs::remove_file(&version).and_then(|()| sync_parent(&version)).map_err(file_error(&version))
 }
 
+/// Whether `path` holds any file of a database, retired or not.
+pub(super) fn has_files(path: &Path) -> bool {
+    files(path).next().is_some()
+}
+
 /// Deletes the files of a retired database, which must be closed. A failure only wastes space, so it is logged.
 pub(super) fn remove_leftovers(path: &Path) {
-    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        let removed = match entry.file_name().to_str() {
-            Some("keyspaces") => fs::remove_dir_all(entry.path()),
-            Some("lock" | "version") => fs::remove_file(entry.path()),
-            _ if entry.path().extension().is_some_and(|extension| extension == "jnl") => {
-                fs::remove_file(entry.path())
-            }
-            _ => Ok(()),
-        };
+    for file in files(path) {
+        let removed = if file.is_dir() { fs::remove_dir_all(&file) } else { fs::remove_file(&file) };
         if let Err(error) = removed {
-            tracing::warn!(path = %entry.path().display(), %error, "cannot delete a file of the old Raft log");
+            tracing::warn!(path = %file.display(), %error, "cannot delete a file of the old Raft log");
         }
     }
+}
+
+fn files(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let is_of_database = |file: &PathBuf| {
+        ["keyspaces", "lock", "version"].iter().any(|name| file.ends_with(name))
+            || file.extension().is_some_and(|extension| extension == "jnl")
+    };
+    fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()).filter(is_of_database)
 }
 
 fn version_path(path: &Path) -> PathBuf {

@@ -78,7 +78,7 @@ mod tests {
     use crate::storage::log_store::LogStore;
 
     async fn write_ten(log: &Path) {
-        let mut store = LogStore::open_alone(log).unwrap();
+        let mut store = LogStore::open_legacy(log).unwrap();
         let entry = |index| Entry {
             log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
             payload: EntryPayload::Blank,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     async fn assert_ten(log: &Path) {
-        let mut store = LogStore::open_alone(log).unwrap();
+        let mut store = LogStore::open_legacy(log).unwrap();
         assert_eq!(store.try_get_log_entries(..).await.unwrap().len(), 10);
         store.close();
         let names: Vec<_> = std::fs::read_dir(log.parent().unwrap())

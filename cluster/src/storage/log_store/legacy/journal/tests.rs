@@ -14,7 +14,7 @@ use crate::storage::log_store::LogStore;
 async fn written_with(commands: impl IntoIterator<Item = Vec<u8>>) -> (tempfile::TempDir, PathBuf, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let mut store = LogStore::open_alone(&log).unwrap();
+    let mut store = LogStore::open_legacy(&log).unwrap();
     for (index, command) in (0..).zip(commands) {
         store.blocking_append([entry(index, command)]).await.unwrap();
     }
@@ -56,7 +56,7 @@ fn last_record(journal: &[u8]) -> usize {
 }
 
 fn last_index(log: &Path) -> Option<u64> {
-    let store = LogStore::open_alone(log).unwrap();
+    let store = LogStore::open_legacy(log).unwrap();
     let last = store.inner.state.lock().last;
     store.close();
     last.map(|id| id.index)
@@ -80,7 +80,7 @@ async fn a_torn_last_record_is_cut_off_wherever_it_is_torn() {
         let mut torn = whole.clone();
         torn[start..end].fill(0);
         std::fs::write(&journal, &torn).unwrap();
-        let error = LogStore::open_alone(&log).err().expect("the mark knows that the record was complete");
+        let error = LogStore::open_legacy(&log).err().expect("the mark knows that the record was complete");
         assert!(matches!(error, ClusterStartError::LogTruncated { expected: 4, found: 3, .. }), "{error}");
         // After a power loss the mark may be older.
         std::fs::write(&journal, &torn).unwrap();
@@ -207,7 +207,7 @@ async fn records_of_a_newer_engine_are_not_truncated() {
         bytes[record + START_BYTES] = 5;
     }
     std::fs::write(&journal, &bytes).unwrap();
-    let error = LogStore::open_alone(&log).err().unwrap();
+    let error = LogStore::open_legacy(&log).err().unwrap();
     assert!(matches!(error, ClusterStartError::LogTruncated { expected: 8, .. }), "{error}");
     assert!(std::fs::read(&journal).unwrap() == bytes, "nothing was changed");
 }
