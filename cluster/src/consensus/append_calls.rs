@@ -8,7 +8,7 @@ use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, AppendEntriesRes
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 /// How the next request is sent.
 #[derive(Default)]
@@ -20,9 +20,6 @@ pub(super) enum AppendCalls {
     Answered,
     /// On this stream, which has no request in flight.
     Streamed(Box<AppendStream>),
-    /// As unary RPCs, because the node's release has no stream. Upgrading the node fails an RPC, which resets this
-    /// state.
-    Older,
 }
 
 pub(super) struct AppendStream {
@@ -38,25 +35,19 @@ impl AppendCalls {
         mut client: RaftClient<Channel>,
         request: AppendEntriesRequest,
     ) -> Result<AppendEntriesResponse, Status> {
-        let next = match std::mem::take(self) {
-            Self::Single => Self::Answered,
-            Self::Older => Self::Older,
-            Self::Streamed(stream) => return self.exchange(stream, request).await,
+        match std::mem::take(self) {
+            Self::Single => {
+                let answer = client.append_entries(request).await?.into_inner();
+                *self = Self::Answered;
+                Ok(answer)
+            }
             Self::Answered => {
                 let (requests, waiting) = mpsc::channel(1);
-                match client.replicate(ReceiverStream::new(waiting)).await {
-                    Ok(answers) => {
-                        let stream = AppendStream { requests, answers: answers.into_inner() };
-                        return self.exchange(Box::new(stream), request).await;
-                    }
-                    Err(status) if status.code() == Code::Unimplemented => Self::Older,
-                    Err(status) => return Err(status),
-                }
+                let answers = client.replicate(ReceiverStream::new(waiting)).await?.into_inner();
+                self.exchange(Box::new(AppendStream { requests, answers }), request).await
             }
-        };
-        let answer = client.append_entries(request).await?.into_inner();
-        *self = next;
-        Ok(answer)
+            Self::Streamed(stream) => self.exchange(stream, request).await,
+        }
     }
 
     async fn exchange(

@@ -94,7 +94,7 @@ fn assemble(
     let lease = peer_settings.as_ref().and_then(|settings| settings.lease).unwrap_or(LEASE_UNRECORDED);
     let (raft, view) = (watch::channel(None).0, NodeView::new(Arc::clone(&guard)));
     let read_index = ReadIndex::new(channels.clone());
-    let leader = Leader::new(&local_member, &commands.routes, &channels, &read_index);
+    let leader = Leader::new(&commands.routes, &channels, &read_index);
     let membership = peer_settings.as_ref().map(|settings| {
         let context = membership::MembershipContext {
             local_member: Arc::clone(&local_member),
@@ -120,7 +120,7 @@ fn assemble(
         links,
         commands,
         machine: Arc::new(machine),
-        reader: StateReader::new(view.members.subscribe(), &applied, leader),
+        reader: StateReader::new(Arc::clone(&local_member), view.members.subscribe(), &applied, leader),
         read_index,
         raft,
         elections: ElectionContext {

@@ -16,15 +16,12 @@ use rookery_proto::rookery::cluster::v1::ReadIndexRequest;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::Code;
 
-use crate::entries::command::{EvictNode, SystemChange};
 use crate::entries::raft::LogId;
 use crate::interface::lease::{Lease, LeaseState, now_ns};
 use crate::interface::peer::ClusterMember;
 use crate::machine::applied::Applied;
 use crate::proposer::leader_link::LeaderRoute;
-use crate::proposer::system::SystemProposer;
 use crate::storage::local_member::LocalMember;
 use crate::transport::{Channels, Purpose};
 use shared_call::SharedCall;
@@ -67,11 +64,11 @@ pub struct StateReader {
 impl StateReader {
     /// Must be called on the runtime of the node.
     pub(crate) fn new(
+        local_member: Arc<OnceLock<LocalMember>>,
         members: watch::Receiver<Arc<Vec<ClusterMember>>>,
         applied: &Applied,
         leader: Leader,
     ) -> StateReader {
-        let local_member = Arc::clone(&leader.local_member);
         let leader = Arc::new(leader);
         let questions = SharedCall::new(move || {
             let leader = Arc::clone(&leader);
@@ -127,28 +124,15 @@ impl StateReader {
 
 /// Requests the read index from the current leader.
 pub(crate) struct Leader {
-    local_member: Arc<OnceLock<LocalMember>>,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
     /// Used while this node is the leader.
     own: ReadIndex,
-    entries: SystemProposer,
 }
 
 impl Leader {
-    pub(crate) fn new(
-        local_member: &Arc<OnceLock<LocalMember>>,
-        routes: &watch::Sender<LeaderRoute>,
-        channels: &Channels,
-        own: &ReadIndex,
-    ) -> Leader {
-        Leader {
-            local_member: Arc::clone(local_member),
-            routes: routes.subscribe(),
-            channels: channels.clone(),
-            own: own.clone(),
-            entries: SystemProposer::new(routes.subscribe(), channels.clone()),
-        }
+    pub(crate) fn new(routes: &watch::Sender<LeaderRoute>, channels: &Channels, own: &ReadIndex) -> Leader {
+        Leader { routes: routes.subscribe(), channels: channels.clone(), own: own.clone() }
     }
 
     /// Makes one request. On failure, returns `None` after the retry delay.
@@ -172,23 +156,7 @@ impl Leader {
 
     async fn ask_other(&self, leader_id: u64) -> Option<u64> {
         let channel = self.channels.channel(leader_id, Purpose::Raft).ok()?;
-        match RaftClient::new(channel).read_index(ReadIndexRequest {}).await {
-            Ok(answer) => Some(answer.into_inner().index),
-            Err(status) if status.code() == Code::Unimplemented => self.append_entry().await,
-            Err(_status) => None,
-        }
-    }
-
-    /// The fallback for a leader whose release has no `ReadIndex`: commits a no-op, which follows all acknowledged
-    /// writes. The no-op is an eviction decided in a nonexistent term, which every release ignores.
-    pub(crate) async fn append_entry(&self) -> Option<u64> {
-        let own_id = self.local_member.get()?.node_id;
-        let void = EvictNode {
-            node_id: own_id,
-            decided_in_term: u64::MAX,
-            decided_by: own_id,
-            ..EvictNode::default()
-        };
-        self.entries.propose_system(SystemChange::Evict(void)).await.ok()
+        let answer = RaftClient::new(channel).read_index(ReadIndexRequest {}).await.ok()?;
+        Some(answer.into_inner().index)
     }
 }

@@ -27,7 +27,7 @@ impl PeerRefusal {
         }
     }
 
-    /// The status code and message. Do not change them: releases with data format 1 send and compare only these.
+    /// The status code and message.
     fn words(self) -> (Code, &'static str) {
         match self {
             PeerRefusal::Removed => (Code::PermissionDenied, "the node was removed from the cluster"),
@@ -37,11 +37,8 @@ impl PeerRefusal {
 
     /// Decodes a peer's status. `None` for any other error.
     pub(crate) fn of(status: &Status) -> Option<PeerRefusal> {
-        let matches_status = |refusal: &PeerRefusal| match status.metadata().get(KEY) {
-            Some(value) => value == refusal.value(),
-            None => (status.code(), status.message()) == refusal.words(),
-        };
-        PeerRefusal::ALL.into_iter().find(matches_status)
+        let value = status.metadata().get(KEY)?;
+        PeerRefusal::ALL.into_iter().find(|refusal| value == refusal.value())
     }
 }
 
@@ -73,17 +70,5 @@ mod tests {
             PeerRefusal::of(&Status::permission_denied("the certificate belongs to another cluster")),
             None
         );
-    }
-
-    #[test]
-    fn nodes_of_the_first_release_are_understood() {
-        // The exact statuses that release 0.1 sends and compares.
-        let removed = Status::permission_denied("the node was removed from the cluster");
-        let disk_full = Status::resource_exhausted("the leader's disk is full");
-        for (sent, refusal) in [(removed, PeerRefusal::Removed), (disk_full, PeerRefusal::DiskFull)] {
-            assert_eq!(PeerRefusal::of(&sent), Some(refusal));
-            let own = Status::from(refusal);
-            assert_eq!((own.code(), own.message()), (sent.code(), sent.message()));
-        }
     }
 }

@@ -4,7 +4,6 @@ use super::testbed::{Machines, WAIT_TIMEOUT, command};
 use super::*;
 use crate::ReadError;
 use crate::interface::peer::NoPeers;
-use crate::reader::Leader;
 
 /// The timeout for reads that are not expected to wait for a leader.
 const MOMENT: Duration = Duration::from_millis(100);
@@ -43,29 +42,6 @@ async fn reads_wait_for_the_next_leader_but_not_for_ever() {
     assert_eq!(reader.catch_up(Some(MOMENT)).await, Err(ReadError::NoLeader));
     machines.start(third).await;
     assert_eq!(last(&machines, other, leader).await, Some(7));
-    machines.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_of_an_older_release_is_asked_by_an_entry_that_changes_nothing() {
-    let mut machines = Machines::three().await;
-    let leader = machines.leader().await;
-    let follower = leader % 3 + 1;
-    let shared = &machines.node(follower).shared;
-    let epoch = async || {
-        let mut nodes = shared.machine.watch_nodes();
-        nodes.wait_for(|nodes| nodes.epoch(follower).is_some()).await.unwrap().epoch(follower)
-    };
-    let before = epoch().await;
-    machines.write(leader, 7).await;
-    let written = machines.node(leader).shared.machine.applied_index();
-    let old =
-        Leader::new(&shared.local_member, &shared.commands.routes, &shared.channels, &shared.read_index);
-    let index = old.append_entry().await;
-    assert!(index > written, "{index:?} is behind {written:?}");
-    let mut status = machines.node(follower).status();
-    status.wait_for(|status| status.applied_index >= index).await.unwrap();
-    assert_eq!(epoch().await, before);
     machines.shutdown().await;
 }
 
