@@ -115,7 +115,9 @@ pub enum NodeStartError {
         error: std::io::Error,
     },
     /// The operator pins a format that this release does not write.
-    #[error("cluster.hold_format must be {formats} (is {given}): this release writes no other format")]
+    #[error(
+        "cluster.hold_format must be {formats} (is {given}): this release writes no other format; change or remove the setting"
+    )]
     HoldFormat {
         /// The configured format.
         given: u32,

@@ -173,6 +173,9 @@ impl Inner {
                 ..EvictNode::default()
             });
         }
+        if let Err(below_floor) = self.applied.format.check_floor() {
+            return wait(&below_floor.to_string());
+        }
         if !renewal_state.has_caught_up {
             return wait("catching up with the leader");
         }

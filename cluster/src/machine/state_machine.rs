@@ -165,7 +165,7 @@ impl Machine {
         let nodes = header.nodes.as_ref().map(Nodes::from_record).unwrap_or_default();
         self.applied
             .formats
-            .check(nodes.format())
+            .check_readable(nodes.format())
             .map_err(|error| RestoreError::Invalid { rule: error.to_string() })?;
         let mut state = self.state.lock();
         if generation.is_some_and(|asking| asking != state.generation) {
@@ -299,7 +299,7 @@ impl Machine {
             return Ok(None);
         }
         let change = state.nodes.apply(index, command);
-        if let Err(error) = self.applied.formats.check(state.nodes.format()) {
+        if let Err(error) = self.applied.formats.check_readable(state.nodes.format()) {
             let fault = format!("log entry {index} cannot be applied: {error}");
             tracing::error!(%fault, "this release does not support the cluster's data format");
             state.fault = Some(fault.clone());

@@ -25,7 +25,7 @@ use crate::entries::command::{
 use crate::entries::nodes::Nodes;
 use crate::entries::raft::Metrics;
 use crate::entries::raft::{LogPayload, Raft, RaftMember};
-use crate::interface::formats::{FORMAT_OF_LEASES, Formats};
+use crate::interface::formats::{FORMAT_OF_LEASES, Formats, MemberFormats};
 use crate::interface::node_names::{node_label, node_name};
 use crate::interface::options::{LEASE_RANGE, RemovalLoss};
 use crate::machine::applied::Applied;
@@ -224,15 +224,17 @@ impl Changer {
         .await
     }
 
-    /// Switches the cluster to another format, provided that the members are exactly those known to support it.
+    /// Switches the cluster to another format, provided that the members and voters are those of the decision.
     pub(crate) async fn set_format(
         &self,
         set: SetFormat,
-        expected_members: &BTreeSet<u64>,
+        expected: &MemberFormats,
     ) -> Result<(), ChangeError> {
         self.change(async {
             let leading = self.leading().await?;
-            if !leading.peers.keys().eq(expected_members) {
+            if !leading.peers.keys().eq(expected.reported.keys())
+                || leading.situation.voters != expected.voters
+            {
                 return Err(ChangeError::Unavailable("the members have changed".to_owned()));
             }
             self.system(&leading.raft, SystemChange::SetFormat(set)).await

@@ -533,7 +533,8 @@ async fn open(
         generation.close().await;
         return Err(error);
     }
-    resources.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
+    resources.driver =
+        Some(shared.commands.start(&shared.local_member, shared.machine.format(), &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Ok(generation)
 }

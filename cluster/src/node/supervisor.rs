@@ -152,7 +152,8 @@ async fn join(
             reopen(shared, requests).await?
         }
     };
-    resources.driver = Some(shared.commands.start(&shared.local_member, &shared.channels));
+    resources.driver =
+        Some(shared.commands.start(&shared.local_member, shared.machine.format(), &shared.channels));
     shared.commands.queue.set_gate(Gate::Open);
     Some(generation)
 }

@@ -125,7 +125,7 @@ pub(crate) async fn start(
     });
     if is_only_voter {
         // No node can serve before the leases start.
-        upgrade::record_first_format(shared).await;
+        upgrade::switch_alone(shared).await;
     }
     let leases = shared.liveness.start(raft, log, shared.channels.clone(), propose, vote_recovery.watch());
     if is_only_voter {

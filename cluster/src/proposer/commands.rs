@@ -15,6 +15,7 @@ use super::pending::PendingCommands;
 use super::queue::{CommandQueue, Gate};
 use super::system::SystemProposer;
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
+use crate::interface::formats::WrittenFormat;
 use crate::interface::options::NodeOptions;
 use crate::storage::disk::DiskGuard;
 use crate::storage::local_member::LocalMember;
@@ -48,12 +49,14 @@ impl<T: Send + 'static> Commands<T> {
     pub(crate) fn start(
         &self,
         local_member: &Arc<OnceLock<LocalMember>>,
+        format: WrittenFormat,
         channels: &Channels,
     ) -> JoinHandle<()> {
         let driver = Driver::new(
             Arc::clone(&self.queue),
             Arc::clone(&self.pending),
             Arc::clone(local_member),
+            format,
             self.routes.subscribe(),
             channels.clone(),
             self.merger.clone(),

@@ -12,6 +12,7 @@ use super::pending::PendingCommands;
 use super::queue::{CommandQueue, DequeuedBatch};
 use super::window::{AbandonedBatch, COMMAND_MAX, ProposalWindow};
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
+use crate::interface::formats::WrittenFormat;
 use crate::interface::group_commit::CommitDecision;
 use crate::interface::system_clock::time_of_day_ms;
 use crate::proposer::merger::BatchMerger;
@@ -35,6 +36,7 @@ pub(crate) struct Driver<T> {
     pending: Arc<PendingCommands<T>>,
     /// The identity of this process.
     local_member: Arc<OnceLock<LocalMember>>,
+    format: WrittenFormat,
     routes: watch::Receiver<LeaderRoute>,
     channels: Channels,
     merger: BatchMerger,
@@ -53,6 +55,7 @@ impl<T: Send + 'static> Driver<T> {
         queue: Arc<CommandQueue<T>>,
         pending: Arc<PendingCommands<T>>,
         local_member: Arc<OnceLock<LocalMember>>,
+        format: WrittenFormat,
         routes: watch::Receiver<LeaderRoute>,
         channels: Channels,
         merger: BatchMerger,
@@ -62,6 +65,7 @@ impl<T: Send + 'static> Driver<T> {
             queue,
             pending,
             local_member,
+            format,
             routes,
             channels,
             merger,
@@ -141,7 +145,8 @@ impl<T: Send + 'static> Driver<T> {
         }
         let origin =
             self.local_member.get().map(LocalMember::origin).filter(|origin| origin.incarnation != 0);
-        let Some(origin) = origin else {
+        // Below the floor, other members could not apply this release's commands.
+        let Some(origin) = origin.filter(|_| self.format.check_floor().is_ok()) else {
             // Retry soon: the node is catching up, and would not see its commands applied earlier anyway.
             self.retry_at = Instant::now() + RETRY_MIN;
             return;

@@ -56,9 +56,16 @@ impl<R: Replica> Proposer<R> {
         Proposer { queue, format, replica: PhantomData }
     }
 
-    /// The data format in which to encode commands. All members can read it.
+    /// The data format in which to encode commands, which is never below the release's floor. While the cluster writes
+    /// an older format, commands wait for the switch as they wait for a leader.
     #[must_use]
     pub fn format(&self) -> u32 {
+        self.format.of_commands()
+    }
+
+    /// The data format that the cluster writes, as far as this node knows.
+    #[must_use]
+    pub fn recorded_format(&self) -> u32 {
         self.format.get()
     }
 

@@ -41,7 +41,7 @@ impl CatalogHandle {
 
     /// The data format that the cluster writes.
     pub fn data_format(&self) -> u32 {
-        self.proposer().format()
+        self.proposer().recorded_format()
     }
 
     /// Whether the cluster writes a format that has `feature`.

@@ -1,5 +1,5 @@
-//! Background work of the catalog's leader: proposing ticks, which fire the catalog's timers, and placing partitions
-//! according to the storage settings that each node reports.
+//! Background work of the catalog's leader: proposing ticks, which fire the catalog's timers, placing partitions
+//! according to the storage settings that each node reports, and taking the rules of a new data format.
 //!
 //! Every node computes whether work is due, and only then checks whether it is the leader. A new leader therefore
 //! needs no notification.
@@ -43,6 +43,9 @@ const DESCRIBE_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration
 /// The maximum sleep before a deadline is recomputed, because the cluster time may be corrected meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(2);
 
+/// Changes nothing, but carries the data format like every command.
+pub(super) const EMPTY_COMMAND: Command = Command::LastSeen(Vec::new());
+
 /// The state of the background task, which runs on every node.
 pub(super) struct LeaderDuties {
     pub(super) catalog: CatalogHandle,
@@ -56,7 +59,7 @@ pub(super) struct LeaderDuties {
 impl LeaderDuties {
     pub(super) fn start(self) -> Background {
         Background(tokio::spawn(task::essential("duties of the leader", async move {
-            tokio::join!(self.tick(), self.describe(), self.place());
+            tokio::join!(self.tick(), self.describe(), self.place(), self.follow_format());
         })))
     }
 
@@ -130,6 +133,20 @@ impl LeaderDuties {
         }
     }
 
+    /// The catalog takes its rules from the format of its commands, so an idle cluster needs one after a switch.
+    async fn follow_format(&self) {
+        // The members are published anew with every change of the node table, which holds the format.
+        let mut members = self.members.clone();
+        loop {
+            members.mark_unchanged();
+            if self.catalog.lacks_rules() {
+                self.propose(&EMPTY_COMMAND).await;
+            } else if members.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Proposes a command if this node leads, and pauses. Returns whether it was applied.
     async fn propose(&self, command: &Command) -> bool {
         let leads = self.status.borrow().is_leader();
@@ -147,6 +164,12 @@ impl LeaderDuties {
 }
 
 impl CatalogHandle {
+    /// Whether the catalog still follows the rules of an older format than the one that commands have.
+    pub(super) fn lacks_rules(&self) -> bool {
+        let format = self.proposer().format();
+        !self.read(|catalog| catalog.has_entered_format(format))
+    }
+
     /// Proposes a command that may use the disk reserve, and waits until it is applied on this node.
     pub(super) async fn propose_essential(&self, command: &Command) -> Result<(), StoreError> {
         let (done, result) = oneshot::channel();

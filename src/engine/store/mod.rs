@@ -93,10 +93,10 @@ pub use sessions::{ChangedSubscriptions, OpenedSession};
 /// The store's subdirectory of the data directory. It holds the log, the snapshots and the node's identity.
 pub const STORAGE_DIRECTORY: &str = "raft";
 
-/// The oldest and newest data format that this release supports in the log, in snapshots and between nodes. A release
-/// that adds a format raises the second number, but writes the new format only once the cluster has switched to it
-/// (`Proposer::format`). The following release may raise the first number. See docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(1, features::FORMAT_11);
+/// The data formats in which this release serves: the previous release's newest, which is the *floor*, and its own. It
+/// opens all older formats too, and switches before it serves. Each release raises both numbers. See
+/// docs/operations/upgrade.md.
+pub const FORMATS: Formats = Formats::new(features::FORMAT_11 - 1, features::FORMAT_11);
 
 #[cfg(test)]
 mod tests;

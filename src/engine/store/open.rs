@@ -11,13 +11,14 @@ use rookery_cluster::{
     Release, SnapshotProgress,
 };
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::catalog::CatalogHandle;
 use super::certificates;
 use super::duty::Background;
 use super::error::OpenError;
 use super::isolation::SpoolSweeper;
-use super::leading::LeaderDuties;
+use super::leading::{EMPTY_COMMAND, LeaderDuties};
 use super::limits::{ConfiguredLimits, QuotaRecord};
 use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
@@ -29,6 +30,9 @@ use crate::domain::memory::unsaved_queue_bytes_max;
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
 use crate::observe::histogram::Histogram;
+
+/// How long the start of a single node waits for its catalog to take the rules of the cluster's format.
+const RULES_WAIT: Duration = Duration::from_secs(5);
 
 /// The options for [`open`].
 pub struct StoreOptions {
@@ -139,6 +143,10 @@ pub async fn open(
     let catalog = CatalogHandle::new(replica, node.proposer(), node.reader(), node.lease(), node.barrier());
     catalog.allow_expiry(!options.waits_for_time);
     catalog.set_unrecorded_pause(options.waits_for_time);
+    if serves_alone && catalog.lacks_rules() {
+        // The leader's duties try again after a failure.
+        let _is_late = timeout(RULES_WAIT, catalog.propose_essential(&EMPTY_COMMAND)).await;
+    }
     let limits = ConfiguredLimits::put(&catalog, node.lease(), options.limits, quota_record).await;
     let certificates = certificates::start_cleaning(&catalog, node.status());
     let strictness = strictness::start_deciding(&catalog, node.status());
@@ -227,7 +235,7 @@ impl Store {
 
     /// The format that the cluster writes, as far as this node knows.
     pub fn format(&self) -> u32 {
-        self.node.proposer().format()
+        self.node.proposer().recorded_format()
     }
 
     /// Whether this node knows that it was permanently removed from its cluster.

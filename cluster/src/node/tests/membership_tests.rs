@@ -101,7 +101,7 @@ impl Peer {
         .await;
     }
 
-    fn leader(&self) -> Option<u64> {
+    pub(super) fn leader(&self) -> Option<u64> {
         self.node.status().borrow().leader_id
     }
 
@@ -109,7 +109,7 @@ impl Peer {
         self.node.propose(Bytes::from_static(b"one")).await.unwrap();
     }
 
-    fn count(&self) -> u64 {
+    pub(super) fn count(&self) -> u64 {
         self.counter.0.load(Ordering::SeqCst)
     }
 
@@ -132,11 +132,17 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Three voters, started at the same moment. The first is the founder, with ID 1.
 pub(super) async fn three() -> (Vec<Peer>, Vec<TempDir>) {
+    three_of(crate::Release::default().formats).await
+}
+
+pub(super) async fn three_of(formats: Formats) -> (Vec<Peer>, Vec<TempDir>) {
     let (sockets, addresses): (Vec<_>, Vec<_>) = (0..3).map(|_| listener()).unzip();
     let dirs: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let names = ["a", "b", "c"].into_iter();
     let starting = names.zip(&dirs).zip(sockets);
-    let starting = starting.map(|((name, dir), socket)| start(name, dir.path(), socket, &addresses, Some(3)));
+    let starting = starting.map(|((name, dir), socket)| {
+        start_release(name, dir.path(), settings(socket, &addresses, Some(3)), formats)
+    });
     let peers = futures::future::join_all(starting).await;
     for peer in &peers {
         peer.is_member().await;

@@ -6,6 +6,7 @@ use super::*;
 mod address_tests;
 mod cluster_tests;
 mod disk_tests;
+mod floor_tests;
 mod group_commit_tests;
 mod history_tests;
 mod hostile_tests;

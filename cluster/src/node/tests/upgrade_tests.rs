@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use super::membership_tests::{Peer, listener, settings, start_release, three, until};
+use super::membership_tests::{Peer, listener, settings, start_release, three_of, until};
 use super::*;
 use crate::interface::formats::Formats;
 use crate::interface::options::PeerOptions;
 
-const OLD: Formats = Formats::new(1, 1);
-const NEW: Formats = Formats::new(1, 2);
+const OLD: Formats = Formats::new(10, 10);
+const NEW: Formats = Formats::new(10, 11);
 
 impl Peer {
     fn format(&self) -> u32 {
@@ -16,12 +16,12 @@ impl Peer {
     }
 
     /// The current lease length and the longest outstanding one, in seconds.
-    fn lease(&self) -> (u64, u64) {
+    pub(super) fn lease(&self) -> (u64, u64) {
         let lease = self.node.shared.machine.nodes().lease(Duration::from_secs(7));
         (lease.current.as_secs(), lease.longest.as_secs())
     }
 
-    fn recorded(&self) -> u32 {
+    pub(super) fn recorded(&self) -> u32 {
         self.node.shared.machine.nodes().format()
     }
 }
@@ -38,8 +38,8 @@ async fn exchange(peer: Peer, name: &str, dir: &Path, formats: Formats) -> Peer 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
-    let (peers, dirs) = three().await;
-    until("the first format is on record", || peers.iter().all(|peer| peer.recorded() == 1)).await;
+    let (peers, dirs) = three_of(OLD).await;
+    until("the first format is on record", || peers.iter().all(|peer| peer.recorded() == 10)).await;
     let mut peers = peers.into_iter();
     let (a, b, c) = (peers.next().unwrap(), peers.next().unwrap(), peers.next().unwrap());
     let c = exchange(c, "c", dirs[2].path(), NEW).await;
@@ -48,12 +48,10 @@ async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
     let c = exchange(c, "c", dirs[2].path(), OLD).await;
     let c = exchange(c, "c", dirs[2].path(), NEW).await;
     c.propose().await;
-    assert_eq!([&a, &b, &c].map(Peer::recorded), [1; 3]);
-    let refused = c.node.set_lease(2000).await.unwrap_err().to_string();
-    assert!(refused.contains("when all nodes run this release"), "{refused}");
+    assert_eq!([&a, &b, &c].map(Peer::recorded), [10; 3]);
 
     let a = exchange(a, "a", dirs[0].path(), NEW).await;
-    until("all write the newer format", || [&a, &b, &c].iter().all(|peer| peer.format() == 2)).await;
+    until("all write the newer format", || [&a, &b, &c].iter().all(|peer| peer.format() == 11)).await;
     a.propose().await;
     assert_eq!([&a, &b, &c].map(|peer| peer.lease()), [(5, 5); 3], "the cluster keeps its lease");
     let refused = b.node.set_lease(100).await.unwrap_err().to_string();
@@ -68,13 +66,13 @@ async fn the_cluster_writes_the_newer_format_when_the_last_member_can() {
     let late = start_release("d", dir.path(), settings(listener().0, &through, None), OLD).await;
     c.end().await;
     let refused = refusal(dirs[2].path()).await;
-    assert!(refused.contains("the cluster writes format 2, this release writes 1"), "{refused}");
+    assert!(refused.contains("the cluster writes format 11, this release writes 10"), "{refused}");
     assert!(late.node.status().borrow().role.is_none(), "it was not admitted");
     // The failed downgrade loses no data: the new release still works with the same directory.
     let c = start_release("c", dirs[2].path(), settings(listener().0, &[], None), NEW).await;
     c.is_member().await;
     c.propose().await;
-    assert_eq!(c.format(), 2);
+    assert_eq!(c.format(), 11);
     for peer in [a, b, c, late] {
         peer.end().await;
     }
@@ -85,16 +83,16 @@ async fn a_node_alone_writes_the_newest_format_and_keeps_to_it() {
     let dir = tempfile::tempdir().unwrap();
     let start = |formats| start_release("a", dir.path(), settings(listener().0, &[], None), formats);
     let node = start(OLD).await;
-    until("the first format is on record", || node.recorded() == 1).await;
+    until("the first format is on record", || node.recorded() == 10).await;
     node.end().await;
     let node = start(NEW).await;
-    until("the newer format is on record", || node.recorded() == 2).await;
+    until("the newer format is on record", || node.recorded() == 11).await;
     node.node.snapshot_now().await.unwrap();
     node.end().await;
     let refused = refusal(dir.path()).await;
-    assert!(refused.contains("the cluster writes format 2, this release writes 1"), "{refused}");
+    assert!(refused.contains("the cluster writes format 11, this release writes 10"), "{refused}");
     let node = start(NEW).await;
-    assert_eq!(node.format(), 2);
+    assert_eq!(node.format(), 11);
     node.end().await;
 }
 
@@ -125,6 +123,7 @@ async fn a_new_cluster_begins_with_a_short_lease_unless_another_is_configured() 
 async fn refusal(dir: &Path) -> String {
     let mut options = NodeOptions::new(dir);
     options.reserve_bytes = Some(0);
+    options.release.formats = OLD;
     options.peers = Some(settings(listener().0, &[], None));
     let counter = Arc::new(super::disk_tests::Counter::default());
     match ClusterNode::start(options, counter, Effects::new(), Arc::new(crate::interface::peer::NoPeers))

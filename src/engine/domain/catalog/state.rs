@@ -189,6 +189,11 @@ impl Catalog {
         }
     }
 
+    /// Whether [`Self::enter_format`] would change nothing.
+    pub fn has_entered_format(&self, format: u32) -> bool {
+        format < FIRST_GATED_FORMAT || self.format >= format
+    }
+
     pub(super) fn next_stamp(&mut self) -> Stamp {
         self.stamp.serial += 1;
         self.stamp

@@ -5,6 +5,7 @@ mod commands;
 mod devices;
 mod external;
 mod fleet_size;
+mod format_switch;
 mod identities;
 mod memory;
 mod oracle;
