@@ -1,4 +1,5 @@
-/* Preloaded into a node under test, to kill it just before its Nth change to the files below a directory. */
+/* Preloaded into a node under test, to kill it just before its Nth change to the files below a directory.
+ * With KILL_ONLY_AT_SYNC, only fsyncs count. */
 #define _GNU_SOURCE
 #include <signal.h>
 #include <stdatomic.h>
@@ -24,7 +25,7 @@ static void step_on_file(int file) {
 }
 
 int mkdir(const char *path, mode_t mode) {
-    step_on_path(path);
+    if (!getenv("KILL_ONLY_AT_SYNC")) step_on_path(path);
     return syscall(SYS_mkdirat, AT_FDCWD, path, mode);
 }
 
@@ -39,11 +40,11 @@ int fdatasync(int file) {
 }
 
 ssize_t write(int file, const void *data, size_t size) {
-    step_on_file(file);
+    if (!getenv("KILL_ONLY_AT_SYNC")) step_on_file(file);
     return syscall(SYS_write, file, data, size);
 }
 
 ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset) {
-    step_on_file(file);
+    if (!getenv("KILL_ONLY_AT_SYNC")) step_on_file(file);
     return syscall(SYS_pwrite64, file, data, size, offset);
 }

@@ -15,7 +15,13 @@ cases!(matrix {
 
 cases!(directories { written_by_the_previous_release, deleted_on_a_single_node });
 
-cases!(first_start { killed_at_every_step, directories_and_audit_records_are_synced });
+cases!(first_start {
+    killed_at_every_step,
+    power_cut_at_every_step,
+    directories_and_audit_records_are_synced
+});
+
+cases!(migration { power_cut_at_every_step, power_cut_at_every_step_of_a_restore, full_disk });
 
 cases!(catalog { damaged_record, damaged_header_and_snapshot, recovery_killed_at_every_step });
 

@@ -27,7 +27,7 @@ use rookery_harness::{
     tls::TlsOptions,
 };
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status};
 
@@ -46,6 +46,33 @@ fn data_directories_open_and_open_again() {
         let node = node.restart();
         run(content.expect_answers(&node));
         run(content.expect_sessions_on_request(&node));
+    }
+}
+
+/// A node of 0.10.0 can write any older format. Such a directory switches to the newest format before it serves.
+#[test]
+fn directories_that_held_an_old_format_switch_at_their_start() {
+    for format in [2, 4, 9] {
+        let archive = format!("format-{format}.tar.gz");
+        let directory = unpack("held", &archive);
+        let mut held = Node::command(Path::new(binary()), &directory);
+        let refused = held.env("ROOKERY_CLUSTER__HOLD_FORMAT", format.to_string()).output().expect("it runs");
+        let said = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && said.contains("cluster.hold_format must be"), "{said}");
+        script::finish(Command::new("diff").arg("-r").arg(&directory).arg(unpack("held", &archive)), "");
+
+        let node = Node::start_in(binary(), &directory, &["--node-name", "n1"]);
+        let content = Content::of("held", &format!("format-{format}.json"));
+        run(async {
+            let api = Api::with_token(&node, Some(&content.tokens["administrator"]));
+            let status = call(&api, "rookery.admin.v1.ClusterService/GetStatus", &json!({})).await;
+            let status = status.expect("the node answers");
+            assert_eq!(status["format"], status["nodes"][0]["newest_format"], "{status}");
+            content.expect_in(&node).await;
+            let has_database = || directory.join("raft/log/version").exists();
+            eventually("the log is in segments", async || (!has_database()).then_some(())).await;
+        });
+        run(content.expect_answers(&node.kill_and_restart()));
     }
 }
 
@@ -255,12 +282,8 @@ impl Content {
         for space in &spaces {
             assert_eq!(api.settings(space).await.session_expiry_s, Some(0), "{space:?}");
         }
-        // The node switches to the newest format about a second after its start.
-        eventually("a new broker keeps sessions for a week", async || {
-            let new = api.create_broker().await.expect("a broker is created");
-            (api.settings(&new).await.session_expiry_s == Some(7 * 24 * 3600)).then_some(())
-        })
-        .await;
+        let new = api.create_broker().await.expect("a broker is created");
+        assert_eq!(api.settings(&new).await.session_expiry_s, Some(7 * 24 * 3600));
 
         let sleeper = |(id, password): &(String, String)| {
             Connect::new("sleeper").login(id, password).clean_session(false)

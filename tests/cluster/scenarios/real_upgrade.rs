@@ -1,10 +1,11 @@
 //! The real previous release beside the server under test. `tests/run` builds that release for `--all`, and for
 //! `--test cluster real_upgrade`.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt as _, sync::Arc, time::Duration};
 
 use rookery_harness::{
     cluster::{Cluster, Options, name, network::Way},
+    janitor, ops,
     paths::{binary, program},
     runtime::run,
 };
@@ -13,7 +14,10 @@ use super::{
     backlog::{Backlog, partitions, wait_until_placed},
     on_nodes_of,
     random::{expect_no_violation, seed},
-    upgrade::{NEWEST_FORMAT, Release, exchange, formats, this_release, upgrade_under_load},
+    upgrade::{
+        HOLD_FORMAT, NEWEST_FORMAT, Release, downgrade_while_held, exchange, formats, this_release,
+        upgrade_under_load,
+    },
     variable,
 };
 use crate::{
@@ -67,6 +71,76 @@ fn each_release_rebuilds_its_queues_from_snapshots_of_the_other() {
         let differences = check_last(&cluster.equal_states());
         assert!(differences.is_empty(), "the releases have different catalogs: {differences:?}");
     });
+}
+
+#[test]
+fn the_previous_release_opens_directories_that_this_one_has_created() {
+    downgrade_while_held(&previous_release(), 3);
+}
+
+#[test]
+fn one_new_node_in_a_cluster_below_the_floor_harms_nobody() {
+    const HELD: u64 = NEWEST_FORMAT - 2;
+    let old = previous_release_holding(HELD);
+    on_nodes_of(&old, Options::three(Way::of_choice()), |cluster| {
+        let mut backlog = run(Backlog::of_new_broker(cluster));
+        wait_until_placed(cluster, &[0, 1, 2]);
+        // Of two voters with equal logs, the one with the higher ID is elected.
+        let members = cluster.status(0).expect("the node answers").nodes;
+        let mut nodes = [0, 1, 2];
+        nodes.sort_by_key(|node| members.iter().find(|it| it.name == name(*node)).map(|it| it.id));
+        let [failing, staying, new] = nodes;
+        let mut client = run(backlog.publisher(staying));
+
+        cluster.stop(new);
+        cluster.restart_as(new, binary());
+        let why = format!("the cluster writes data format {HELD}, and this release serves only from format");
+        let says_why =
+            || matches!(ops::get(&cluster.node(new), "/readyz"), (503, body) if body.contains(&why));
+        cluster.wait_until("the new node says what it waits for", says_why);
+        run(backlog.publish_by(&mut client));
+
+        let has_logged = |text: &str| cluster.node(new).log().tail(usize::MAX).contains(text);
+        for attempt in 0.. {
+            assert!(attempt < 5, "the new node is never elected");
+            transfer_leadership(cluster, failing);
+            cluster.kill(failing);
+            let is_elected = cluster.leader(staying) == new;
+            cluster.restart(failing);
+            cluster.wait_until_ready(failing);
+            cluster.wait_until("an old node leads", || cluster.leader(staying) != new);
+            run(backlog.publish_by(&mut client));
+            if is_elected {
+                break;
+            }
+        }
+        assert!(has_logged("transferring leadership"));
+        cluster.wait_until("the new node warns", || has_logged(&format!("serves no clients: {why}")));
+        assert!(says_why());
+        assert_eq!(
+            [failing, staying].map(|node| cluster.status(node).map(|it| it.format)),
+            [Ok(HELD), Ok(HELD)]
+        );
+
+        // It can go back, and the whole cluster can be upgraded at once.
+        exchange(cluster, new, &old);
+        run(backlog.fetch(&[new, failing, staying]));
+        run(backlog.publish(new));
+        nodes.iter().for_each(|node| cluster.kill(*node));
+        nodes.iter().for_each(|node| cluster.restart_as(*node, binary()));
+        cluster.wait_until_all_ready();
+        cluster.wait_until("the new format is written", || formats(cluster) == [NEWEST_FORMAT; 3]);
+        run(backlog.fetch(&[0, 1, 2]));
+    });
+}
+
+/// A script that starts the previous release with `cluster.hold_format`, which the other nodes then need not share.
+fn previous_release_holding(format: u64) -> String {
+    let path = janitor::new_directory("held-").join("rookery");
+    let script = format!("#!/bin/sh\n{HOLD_FORMAT}={format} exec '{}' \"$@\"\n", previous_release().program);
+    fs::write(&path, script).expect("the directory is writable");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the file is there");
+    path.display().to_string()
 }
 
 fn transfer_leadership(cluster: &Cluster, to: usize) {

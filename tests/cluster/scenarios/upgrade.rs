@@ -10,31 +10,25 @@ use rookery_harness::{
     runtime::run,
 };
 
-use super::{
-    backlog::{Backlog, resume},
-    on_nodes_of,
-    random::expect_no_violation,
-    site::{Site, connect},
-};
+use super::{backlog::Backlog, on_nodes_of, random::expect_no_violation};
 use crate::{binary, workload::Workload};
-
-/// The first format with persistent sessions.
-const SESSIONS_FORMAT: u64 = 3;
 
 /// The newest format that the server under test writes.
 pub(super) const NEWEST_FORMAT: u64 = 11;
+
+pub(super) const HOLD_FORMAT: &str = "ROOKERY_CLUSTER__HOLD_FORMAT";
 
 /// A release, as clusters tell it from others.
 pub(super) struct Release {
     pub program: String,
     /// The newest format that it writes.
     pub newest: u64,
-    /// The oldest format that it writes.
+    /// The oldest format in which it serves.
     pub oldest: u64,
 }
 
 pub(super) fn this_release() -> Release {
-    Release { program: binary().to_owned(), oldest: 1, newest: NEWEST_FORMAT }
+    Release { program: binary().to_owned(), oldest: NEWEST_FORMAT - 1, newest: NEWEST_FORMAT }
 }
 
 /// Today's code, claiming to write other formats.
@@ -56,22 +50,13 @@ pub(super) fn formats(cluster: &Cluster) -> Vec<u64> {
     (0..cluster.size()).map(status).collect()
 }
 
-/// What 0.9.0 says about a compressed snapshot, before it has learned the cluster's format.
-const UNKNOWN_SNAPSHOT_FORMAT: &str = "is not usable: its format is 3, newest known format is 2";
-
 /// Starts a node as a release that cannot take part any more, and reads why.
 fn is_refused(cluster: &Cluster, node: usize, program: &str, refusal: &str) {
     cluster.stop(node);
     let process = cluster.try_as(node, program);
-    let said =
-        process.log().wait_for(|line| line.contains(refusal) || line.contains(UNKNOWN_SNAPSHOT_FORMAT));
+    let said = process.log().wait_for(|line| line.contains(refusal));
     assert!(said.is_some(), "the node says why it cannot take part:\n{}", process.log().tail(20));
     process.kill();
-}
-
-#[test]
-fn a_rolling_upgrade_from_a_format_without_sessions_loses_nothing_acknowledged() {
-    upgrade_under_load(&simulated_release(1, SESSIONS_FORMAT - 1), &this_release());
 }
 
 #[test]
@@ -81,9 +66,7 @@ fn a_rolling_upgrade_to_the_next_release_loses_nothing_acknowledged() {
 
 pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
     on_nodes_of(&old.program, Options::three(Way::of_choice()), |cluster| {
-        let has_sessions = old.newest >= SESSIONS_FORMAT;
-        let workload = run(Workload::start_with(std::sync::Arc::clone(cluster), 2, has_sessions));
-        let site = run(Site::create(cluster));
+        let workload = run(Workload::start(std::sync::Arc::clone(cluster), 2));
         cluster.wait_until("the older format is on record", || formats(cluster) == [old.newest; 3]);
         // The second node goes back once: the release before can be put back until the last node is new.
         for (node, release) in [(2, new), (1, new), (1, old), (1, new), (0, new)] {
@@ -96,9 +79,6 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
         assert!(status.nodes.iter().all(|node| node.newest_format == new.newest));
         run(workload.flows());
         expect_no_violation(workload);
-        if !has_sessions {
-            run(sessions_begin_with_their_setting(&site));
-        }
 
         // The previous release cannot read the new format, and trying to start it loses no data.
         let refusal = format!(
@@ -126,54 +106,33 @@ pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
     });
 }
 
-/// A broker created before the upgrade keeps no sessions until its setting is changed.
-async fn sessions_begin_with_their_setting(site: &Site<'_>) {
-    let (cluster, broker) = (site.cluster, &site.broker);
-    for node in 0..cluster.size() {
-        let (client, is_present) = resume(cluster, node, connect(broker, "as-before")).await;
-        assert!(!is_present, "at node {node}");
-        client.disconnect().await;
-    }
-    cluster.run(0, &["broker", "update", "--id", broker.id(), "--session-expiry", "1h"]);
-    Backlog::new(cluster, broker, 1).await.fetch(&[0, 1, 2]).await;
-}
-
 #[test]
 fn a_held_format_allows_a_downgrade() {
-    let old = simulated_release(1, SESSIONS_FORMAT - 1);
-    let environment = vec![("ROOKERY_CLUSTER__HOLD_FORMAT".to_owned(), "1".to_owned())];
-    let options = Options { voters: 1, environment, ..Options::three(Way::of_choice()) };
-    on_nodes_of(&old.program, options, |cluster| {
-        exchange(cluster, 0, binary());
-        let registry = cluster.command(0, &["registry", "create", "fleet"]);
-        assert!(registry.status.success(), "{registry:?}");
-        let snapshot = cluster.command(0, &["node", "snapshot"]);
-        assert!(snapshot.status.success(), "{snapshot:?}");
-        assert_eq!(formats(cluster), [1]);
-        let rule = ["registry", "rule", "add", "--registry-name", "fleet", "--publish", "dt/{name}/#"];
-        let refused = cluster.command(0, &rule);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(!refused.status.success() && said.contains("FAILED_PRECONDITION"), "{said}");
-        assert!(said.contains("topic rules need format 2, and the cluster still writes format 1"), "{said}");
-        // Nor are there clients whose sessions the release before could not read.
-        let server = cluster.node(0).address("mqtts").to_string();
-        let publish =
-            ["mqtt", "publish", "--server", &server, "-u", "fleet", "-P", "x", "-t", "a", "-m", "x"];
-        let refused = cluster.command(0, &[&publish[..], &["--mqtt-version", "5"]].concat());
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(!refused.status.success() && said.contains("clients of MQTT 5 need format 2"), "{said}");
-        exchange(cluster, 0, &old.program);
-        let registry = cluster.command(0, &["registry", "get", "fleet"]);
-        assert!(registry.status.success(), "{registry:?}");
+    downgrade_while_held(&simulated_release(NEWEST_FORMAT - 1, NEWEST_FORMAT - 1), 1);
+    for format in [NEWEST_FORMAT - 2, NEWEST_FORMAT + 1] {
+        let mut node = Node::command(Path::new(binary()), &janitor::new_directory("held-"));
+        let output = node.env(HOLD_FORMAT, format.to_string()).output().expect("the program runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        let rule =
+            format!("cluster.hold_format must be {} to {NEWEST_FORMAT} (is {format})", NEWEST_FORMAT - 1);
+        assert!(!output.status.success() && said.contains(&rule), "{said}");
+    }
+}
+
+/// The previous release takes over directories that this release has created while it held that release's format.
+pub(super) fn downgrade_while_held(old: &Release, voters: usize) {
+    let environment = vec![(HOLD_FORMAT.to_owned(), old.newest.to_string())];
+    let options = Options { voters, environment, ..Options::three(Way::of_choice()) };
+    on_nodes_of(binary(), options, |cluster| {
+        let mut backlog = run(Backlog::of_new_broker(cluster));
+        cluster.run(0, &["node", "snapshot"]);
+        cluster.run(0, &["registry", "create", "fleet"]);
+        let nodes: Vec<usize> = (0..voters).collect();
+        for program in [old.program.as_str(), binary()] {
+            nodes.iter().for_each(|node| exchange(cluster, *node, program));
+            assert_eq!(formats(cluster), vec![old.newest; voters]);
+            cluster.run(0, &["registry", "get", "fleet"]);
+            run(backlog.fetch(&nodes));
+        }
     });
-    let directory = janitor::new_directory("held-");
-    let mut unknown = Node::command(Path::new(binary()), &directory);
-    let next = (NEWEST_FORMAT + 1).to_string();
-    let output = unknown.env("ROOKERY_CLUSTER__HOLD_FORMAT", &next).output().expect("the program runs");
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        text.contains(&format!("cluster.hold_format must be 1 to {NEWEST_FORMAT} (is {next})")),
-        "{text}"
-    );
-    assert!(!output.status.success());
 }

@@ -108,22 +108,14 @@ pub struct Workload {
     registry: Entity,
     /// Topics of messages that are counted and stored, each with one who may read it.
     stored: Vec<(TopicNumber, Entity)>,
-    has_sleepers: bool,
 }
 
 impl Workload {
     /// Creates entities and starts all clients. `seed` decides what they do by chance.
     pub async fn start(cluster: Arc<Cluster>, seed: u64) -> Self {
-        Self::start_with(cluster, seed, true).await
-    }
-
-    /// As [`Workload::start`]. A cluster in a format without persistent sessions cannot have sleepers.
-    pub async fn start_with(cluster: Arc<Cluster>, seed: u64, has_sleepers: bool) -> Self {
         let entities = fleet::Entities::create(&cluster).await;
         let mut fleet = fleet::clean(&entities, cluster.size());
-        if has_sleepers {
-            fleet.add_sleepers(&entities, cluster.size());
-        }
+        fleet.add_sleepers(&entities, cluster.size());
         let fleet::Fleet { scripts, topics, stored } = fleet;
         let (phase, watched) = watch::channel(Phase::Running);
         let shared = Arc::new(Shared {
@@ -142,7 +134,7 @@ impl Workload {
             clients.spawn(client::live(Arc::clone(&shared), script, seed));
         }
         let writers = writers::spawn(&shared, &entities);
-        Self { shared, phase, clients, writers, registry: entities.registry, stored, has_sleepers }
+        Self { shared, phase, clients, writers, registry: entities.registry, stored }
     }
 
     /// The history and what else is shared.
@@ -164,11 +156,8 @@ impl Workload {
     /// ends all clients, and returns the history with all that is wrong with it.
     pub async fn finish(mut self) -> (History, Vec<Violation>) {
         // The last word is the check below; the waits only give everything the time it may take.
-        if self.has_sleepers {
-            let is_tested =
-                |view: View| queues::demanded(&view).is_some() && group::demanded(&view).is_some();
-            holds_within(3 * WAIT, || is_tested(View::of(&self.shared.recorder.history()))).await;
-        }
+        let is_tested = |view: View| queues::demanded(&view).is_some() && group::demanded(&view).is_some();
+        holds_within(3 * WAIT, || is_tested(View::of(&self.shared.recorder.history()))).await;
         self.shared.recorder.note(What::Quiet);
         self.phase.send_replace(Phase::Quiet);
         ended(&mut self.writers).await;

@@ -15,12 +15,6 @@ from stored import files
 from cases.copies import check_refusal
 
 
-def started(stage):
-    node = Node(stage).up()
-    until(lambda: not (node.data / "raft/log/version").exists(), "the log is in segments")
-    return node
-
-
 def registries(node):
     return sorted(it["name"] for it in node.json("registry", "list"))
 
@@ -46,7 +40,7 @@ def advised_command(node):
 
 def damaged_record(stage):
     """One bad record cost a single node everything, because `cluster recover` failed like the start."""
-    node = started(stage)
+    node = Node(stage).up()
     login = node.json("broker", "create", "home", "--password", PASSWORD)["id"]
 
     def connect(session=None):
@@ -72,7 +66,7 @@ def damaged_record(stage):
 
 
 def damaged_header_and_snapshot(stage):
-    node = started(stage)
+    node = Node(stage).up()
     for name in ("one", "two"):
         node.run("node", "snapshot")
         node.run("registry", "create", name)
@@ -86,7 +80,7 @@ def damaged_header_and_snapshot(stage):
 def recovery_killed_at_every_step(stage):
     library = stage.folder / "kill_at_step.so"
     succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
-    node = started(stage)
+    node = Node(stage).up()
     node.run("node", "snapshot")
     segment = damage_creation(node)
     command, damaged = advised_command(node), segment.read_bytes()

@@ -4,7 +4,9 @@ import itertools
 import pathlib
 import shutil
 
+from isolation import Isolation
 from nodes import Node
+from power import Ext4Disk, is_killed, kill_settings
 from stage import same, succeed, until
 
 
@@ -30,8 +32,23 @@ def killed_at_every_step(stage):
     assert step > 30, f"a first start has only {step} steps"
 
 
+def power_cut_at_every_step(stage):
+    Isolation(stage)
+    node = Node(stage)
+    disk, cuts = Ext4Disk(stage, node.data, 2048), 0
+    for settings in kill_settings(stage, node.data):
+        if not is_killed(node, settings, node.is_ready):
+            break
+        disk.cut_power()
+        cuts += 1
+        node.up().run("registry", "create", "plant")
+        node.stop()
+        disk.reset()
+    assert cuts > 15, f"a first start has only {cuts} fsyncs"
+
+
 def directories_and_audit_records_are_synced(stage):
-    """A power cut could lose the data directory, a new log's keyspaces, and half a minute of audit records."""
+    """A power cut could lose the data directory, a new log's files, and half a minute of audit records."""
     library = stage.folder / "log_syncs.so"
     succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "log_syncs.c", "-o", library)
     node = Node(stage, settings={"LD_PRELOAD": str(library)}).up()
@@ -39,7 +56,7 @@ def directories_and_audit_records_are_synced(stage):
     def syncs(path):
         return node.log.read_text().count(f"synced {path}\n")
 
-    assert syncs(stage.folder) and syncs(node.data / "raft/log/keyspaces")
+    assert syncs(stage.folder) and syncs(node.data / "raft/log")
     for count in (1, 2):
         node.run("registry", "create", f"plant-{count}")
         until(lambda count=count: syncs(node.data / "audit/0000000001.log") == count, "the record is synced")

@@ -1,6 +1,5 @@
 """A small gateway: little memory, a nearly full disk, no battery clock, and no orderly shutdown."""
 
-import fcntl
 import os
 import pathlib
 import shutil
@@ -10,12 +9,11 @@ import time
 from capped import CappedNode
 from clients import PASSWORD, Client
 from isolation import Isolation
-from stage import installed, same, succeed, until
+from power import Ext4Disk
+from stage import same, succeed, until
 
 MIB = 1 << 20
 DAY_S = 86_400
-# From <linux/ext4.h>: stops a file system without writing its cache or its journal.
-EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
 SESSIONS = ("backend", "sleeper")
 
 
@@ -23,12 +21,8 @@ class Gateway:
     """One node with 256 MiB of memory, and 1 GiB free on a disk of 32 GiB."""
 
     def __init__(self, stage):
-        self.image, self.data = stage.file("disk.img", ""), stage.folder / "n1"
-        os.truncate(self.image, 32_768 * MIB)
-        self.data.mkdir()
-        succeed(installed("mkfs.ext4", "e2fsprogs"), "-q", "-m0", "-J", "size=16", self.image)
-        self.mount()
-        stage.callback(succeed, "umount", "--lazy", self.data)
+        self.data = stage.folder / "n1"
+        self.disk = Ext4Disk(stage, self.data, 32_768)
         with (self.data / "other-files").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(self.data).free - 1024 * MIB)
             os.fsync(file.fileno())
@@ -39,9 +33,6 @@ class Gateway:
         self.clock.write_bytes(bytes(88))
         self.node = CappedNode(stage, 256 * MIB, {"LD_PRELOAD": str(library), "MACHINE_CONTROL_FILE": str(self.clock)})
 
-    def mount(self):
-        succeed("mount", "-o", "loop,noinit_itable", self.image, self.data)
-
     def set_clock(self, offset_s):
         with self.clock.open("r+b") as file:
             file.write(struct.pack("q", offset_s))
@@ -49,14 +40,7 @@ class Gateway:
     def cut_power(self):
         """Loses everything that was not synced."""
         self.node.stop()
-        assert os.path.ismount(self.data)
-        directory = os.open(self.data, os.O_RDONLY)
-        try:
-            fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
-        finally:
-            os.close(directory)
-        succeed("umount", self.data)
-        self.mount()
+        self.disk.cut_power()
 
 
 def power_cuts_and_late_clocks(stage):
