@@ -77,6 +77,8 @@ def full_disk(stage):
     node = Node(stage)
     Isolation(stage).disk(node.data, 200)
     succeed("tar", "-xzf", HELD, "-C", node.data, "--no-same-owner")
+    # A new admin token could not be stored.
+    node.token_file.write_text((node.data / "admin.token").read_text())
     filler = node.data / "other-files"
 
     def leave_free(size):
