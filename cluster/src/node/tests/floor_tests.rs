@@ -153,8 +153,9 @@ async fn new_nodes_in_an_older_cluster_wait_without_harm() {
     a.end().await;
     let a = first.start(Formats::new(1, 10)).await;
     for peer in [&a, &b, &c] {
+        until("the floor is on record", || peer.recorded() == 10).await;
         peer.serves().await;
-        assert_eq!((peer.recorded(), peer.count()), (10, 5));
+        assert_eq!(peer.count(), 5);
     }
     join_all([a, b, c].map(Peer::end)).await;
 }

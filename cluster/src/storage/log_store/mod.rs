@@ -143,10 +143,12 @@ impl LogStore {
     /// Like [`Self::open_alone`], but creates a missing log as releases up to 0.10.0 do.
     #[cfg(test)]
     pub(crate) fn open_legacy(path: &Path) -> Result<LogStore, ClusterStartError> {
-        if !path.exists() {
-            LegacyLog::open(path)?;
+        if !conversion::is_absent(path).unwrap() {
+            return LogStore::open_alone(path);
         }
-        LogStore::open_alone(path)
+        let backend = Arc::new(LegacyLog::open(path)?);
+        let opened = OpenedLog { backend, state: LogState::default(), is_segmented: false };
+        LogStore::start(path, opened, Arc::new(|_| true), Arc::new(|_| {}))
     }
 
     /// Becomes `Some(reason)` when a write has failed. The log takes no further write until it is reopened.
