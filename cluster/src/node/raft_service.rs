@@ -73,6 +73,11 @@ impl RaftService {
         if self.elections.history.sync_latency().pending >= HANGING_SYNC {
             return Err(Status::unavailable("an fsync of this node's log is hanging"));
         }
+        // No leader has term 0, so this is a probe. A core without a vote would take it for a leader's message.
+        if request.vote.leader_id.term == 0 {
+            let vote = self.raft()?.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+            return Ok(convert::append_response_message(&AppendEntriesResponse::HigherVote(vote)));
+        }
         self.refuse_contradiction(&request)?;
         let (of_leader, proof) = (request.vote.is_committed(), history::verified_index(&request));
         let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;

@@ -7,11 +7,16 @@ use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, ProposeRequest, 
 use tonic::Code;
 use tonic::transport::Channel;
 
+use super::membership_tests::{listener, settings, start_with};
 use super::testbed::{CLUSTER, Machines, certify, until, with_timeout};
 use crate::entries::command::{RemoveNode, SystemChange, SystemCommand};
+use crate::entries::raft::Vote;
 use crate::entries::record;
+use crate::node::starting::settle;
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity, tls};
+use crate::storage::identity::DataDir;
 use crate::transport::dial::introduction_channel;
+use crate::transport::removal_probe::reports_removal;
 use crate::transport::{Channels, Purpose};
 
 /// A channel to node `node_id` of the machines from a caller with these credentials.
@@ -61,6 +66,22 @@ async fn only_cluster_members_are_accepted() {
     let (_, other) = introduction_channel(machines.address(1), None).await.unwrap();
     assert_ne!(binding, other, "proofs are bound to one connection");
     machines.shutdown().await;
+}
+
+/// Nodes that join together probe each other, and one without a vote took the probe for a leader's message.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_changes_nothing_on_a_node_without_a_vote() {
+    let founder =
+        PeerCredentials::found(&PeerIdentity { cluster_id: CLUSTER.to_owned(), node_id: 1 }).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    settle(&DataDir::lock(dir.path()).unwrap(), &certify(&founder, CLUSTER, 2)).unwrap();
+    let (socket, address) = listener();
+    let joined = start_with("b", dir.path(), settings(socket, &[], None)).await;
+    let channel = channel_to(&address, &certify(&founder, CLUSTER, 3), 2);
+    assert_eq!(reports_removal(channel, 3).await, Some(false));
+    let raft = joined.node.shared.raft.borrow().clone().unwrap();
+    assert_eq!(raft.with_raft_state(|state| *state.vote_ref()).await.unwrap(), Vote::default());
+    joined.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
