@@ -7,6 +7,7 @@ use rookery_cluster::Urgency;
 
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
+use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome};
 use crate::domain::device_command::{CommandId, CommandKind, CommandReply, MailboxCommand};
