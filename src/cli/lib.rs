@@ -399,7 +399,7 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Audit(arguments) => session(cli, formats)?.audit(arguments).await,
         CliCommand::Cluster(ClusterCommand::Recover(arguments)) => recover::run(arguments),
         CliCommand::Backup(BackupCommand::Verify(arguments)) => {
-            backup::verify(arguments, formats, cli.client.format)
+            backup::verify(arguments, formats, &cli.client)
         }
         CliCommand::Backup(BackupCommand::Restore(arguments)) => backup::restore(arguments, formats),
         CliCommand::Cluster(ClusterCommand::Wait { timeout, allow_no_redundancy }) => {

@@ -62,7 +62,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const DEFAULT_DATA_DIR: &str = "rookery-data";
 
 /// The data directory of the service that the package installs.
-const SERVICE_DATA_DIR: &str = "/var/lib/rookery";
+pub(crate) const SERVICE_DATA_DIR: &str = "/var/lib/rookery";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -18,11 +18,11 @@ use rookery_proto::rookery::admin::v1::Usage;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::backup_room::BackupRoom;
+use super::backup_room::{BackupRoom, admit_copy, is_on_node_disk};
 use super::usage::USAGE;
 use super::{CommandContext, series};
-use crate::arguments::Format;
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
+use crate::arguments::{ClientArguments, Format};
 use crate::durable::parent_of;
 use crate::error::{CliError, using};
 use crate::new_file::{NewFile, PRIVATE_MODE, can_read_back};
@@ -99,6 +99,8 @@ impl CommandContext {
         let plaintext = scratch.as_ref().unwrap_or(target.file());
         let room =
             BackupRoom::measure(plaintext, scratch.as_ref().map(|_| target.file())).map_err(using(file))?;
+        // On any other disk, the catalog may take all the space that is left.
+        let is_guarded = with_queues || is_on_node_disk(directory, &self.arguments);
         if with_queues {
             // Without an estimate, the checks during the download still protect the disk.
             let usage = self.client.call_once::<Usage>(USAGE, "Get").await.unwrap_or_default();
@@ -116,7 +118,7 @@ impl CommandContext {
             let before = bytes / MIB;
             bytes += data.len();
             if bytes / MIB > before {
-                if with_queues {
+                if is_guarded {
                     room.check(bytes as u64)?;
                 }
                 progress.set(&format!("{} MiB received", grouped(bytes / MIB)));
@@ -148,11 +150,18 @@ impl CommandContext {
 ///
 /// # Errors
 /// [`CliError`], which names the rule that the file breaks.
-pub fn verify(arguments: &VerifyArguments, formats: Formats, format: Format) -> Result<(), CliError> {
+pub fn verify(
+    arguments: &VerifyArguments,
+    formats: Formats,
+    client: &ClientArguments,
+) -> Result<(), CliError> {
     let VerifyArguments { file, key } = arguments;
+    if key.key_file.is_some() && is_on_node_disk(parent_of(file), client) {
+        admit_copy(&File::open(file).map_err(CliError::reading(file))?)?;
+    }
     let plaintext = open_plaintext(file, secret(key)?.as_ref(), parent_of(file))?;
     let content = backup::verify(BackupSource { file: &plaintext, path: file }, formats);
-    print(format, &content.map_err(|error| CliError::NotDone(error.to_string()))?)
+    print(client.format, &content.map_err(|error| CliError::NotDone(error.to_string()))?)
 }
 
 /// Restores a backup into a node's data directory. Needs no server.

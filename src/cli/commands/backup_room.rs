@@ -1,11 +1,15 @@
-//! Keeps the queues of a backup from filling the disk, which is often a node's own.
+//! Keeps a backup from filling the disk, which is often a node's own.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use rookery_engine::domain::amount::rounded_bytes;
+use rookery_engine::store::STORAGE_DIRECTORY;
 
+use crate::arguments::ClientArguments;
+use crate::client::SERVICE_DATA_DIR;
 use crate::error::CliError;
 
 /// The space of a file system, without the part that is reserved for root.
@@ -32,6 +36,26 @@ impl Space {
     /// The free space at which writing stops, in case the estimate was too low or others write too.
     fn floor_bytes(self) -> u64 {
         (self.total_bytes / 10).min(self.free_bytes / 2)
+    }
+}
+
+/// Whether a local node stores its data on the same file system as `directory`.
+pub(super) fn is_on_node_disk(directory: &Path, arguments: &ClientArguments) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let nodes = [arguments.data_dir.as_deref(), Some(Path::new(SERVICE_DATA_DIR))];
+    let mut devices = nodes.into_iter().flatten().filter_map(|node| device(&node.join(STORAGE_DIRECTORY)));
+    devices.any(|node| Some(node) == device(directory))
+}
+
+/// Fails if a temporary copy of `file` would nearly fill the disk that it is on.
+pub(super) fn admit_copy(file: &File) -> Result<(), CliError> {
+    let bytes = file.metadata().map_or(0, |found| found.len());
+    match Space::of(file) {
+        Some(space) if space.free_bytes < space.floor_bytes() + bytes => Err(CliError::NotDone(format!(
+            "decrypting the backup needs {} on this node's disk, which would nearly fill it: use another disk",
+            rounded_bytes(bytes)
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -90,6 +114,21 @@ mod tests {
         let space = |free_bytes| Space { free_bytes, total_bytes: 100_000 };
         assert_eq!([90_000, 21_000, 10_000, 0].map(|free| space(free).room_bytes()), [70_000, 1000, 100, 0]);
         assert_eq!([90_000, 10_000].map(|free| space(free).floor_bytes()), [10_000, 5000]);
+    }
+
+    #[test]
+    fn a_node_keeps_room_beside_a_decrypted_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join(STORAGE_DIRECTORY)).unwrap();
+        let line = ["rookery", "status", "--data-dir", directory.path().to_str().unwrap()];
+        let arguments = <crate::Cli as clap::Parser>::parse_from(line).client;
+        assert!(
+            is_on_node_disk(directory.path(), &arguments) && !is_on_node_disk(Path::new("/proc"), &arguments)
+        );
+        let sparse = tempfile::tempfile().unwrap();
+        assert!(admit_copy(&sparse).is_ok());
+        sparse.set_len(Space::of(&sparse).unwrap().free_bytes).unwrap();
+        assert!(admit_copy(&sparse).is_err());
     }
 
     #[test]
