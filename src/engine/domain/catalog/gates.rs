@@ -129,6 +129,9 @@ impl Gate {
     /// The first command of the format makes the monitoring of every registry private.
     /// Before: monitoring was private only on request.
     pub const PRIVATE_MONITORING: Self = Self::since(11);
+    /// A put gives a registry or CA that it creates the defaults for the settings that it omits.
+    /// Before: omitted settings were off.
+    pub const PUT_DEFAULTS: Self = Self::since(11);
     /// A put stores a CA's `strict: false`.
     /// Before: it was stored as absent.
     pub const LENIENT_AUTHORITIES: Self = Self::since(11);

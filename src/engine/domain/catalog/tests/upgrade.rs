@@ -2,7 +2,9 @@
 
 use super::provisioning::add_authority;
 use super::{Fixture, create_registry, put};
-use crate::domain::catalog::{Catalog, Command, Event, Put, PutAuthorities, PutEntity, SpaceSettingsPatch};
+use crate::domain::catalog::{
+    Catalog, Change, Command, Event, Put, PutAuthorities, PutEntity, SpaceSettingsPatch,
+};
 use crate::domain::id::{FolderId, RegistryId};
 use crate::domain::principal::SpaceId;
 
@@ -73,4 +75,27 @@ fn only_a_global_admin_can_keep_a_ca_lenient() {
     state_false(&mut fixture, false);
     fixture.apply(Command::DecideStrictness(vec![(KEY, true)])).unwrap();
     assert_eq!(strict(&fixture), Some(true));
+}
+
+/// The API adds no defaults for an existing registry, which may be deleted before the put is applied.
+#[test]
+fn a_put_that_creates_a_registry_gets_the_defaults_from_format_11_on() {
+    for (format, is_on) in [(10, false), (11, true)] {
+        let mut fixture = stored_by_format_10();
+        fixture.catalog.switch_format(format, &mut fixture.events);
+        let list = fixture.catalog.authorities_of(&RegistryId::new("r")).to_vec();
+        fixture.done(Change::DeleteRegistry { id: RegistryId::new("r") });
+        let (folder_id, authorities) = (FolderId::new("f"), Some(PutAuthorities { list, may_add: true }));
+        let entity =
+            PutEntity::Registry { folder_id, disabled: None, log_options: None, rules: None, authorities };
+        let mut file = Put { entity, ..put::device("again") };
+        file.attributes.id = Some("r".into());
+        file.attributes.sessions.strict_topics = Some(false);
+        fixture.apply(Command::Put(file)).unwrap();
+        let settings = &fixture.catalog.registry("r").unwrap().attributes.sessions;
+        assert_eq!(settings.reject_expired_certificates, is_on);
+        assert_eq!(settings.disconnect_expired_certificates, is_on);
+        assert_eq!((settings.topics.private_monitoring, settings.topics.strict_topics), (is_on, false));
+        assert_eq!(strict(&fixture), is_on.then_some(true));
+    }
 }

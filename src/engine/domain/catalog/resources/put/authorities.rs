@@ -23,7 +23,8 @@ impl Catalog {
             let stored = before.iter().find(|it| it.key_digest == new.key_digest);
             let setting = |of: fn(&Authority) -> Option<bool>| of(new).or(stored.and_then(of));
             let renew_registered = setting(|it| it.renew_registered).filter(|on| *on);
-            let strict = setting(|it| it.strict).filter(|on| *on || stores_lenient);
+            let default = (stored.is_none() && self.has(Gate::PUT_DEFAULTS)).then_some(true);
+            let strict = setting(|it| it.strict).or(default).filter(|on| *on || stores_lenient);
             let new = Authority { renew_registered, strict, ..new.clone() };
             match before.iter().find(|it| it.name == new.name && it.summary() == new.summary()) {
                 Some(same) if stores_lenient && wanted.may_add => Ok(Authority { strict, ..same.clone() }),

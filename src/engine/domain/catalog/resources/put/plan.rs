@@ -10,6 +10,7 @@ use crate::domain::catalog::entity::{
     Broker, Device, Owner, Registry, RegistryStatus, Resource, SpaceAttributes, TopicAliases,
 };
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::operation::{OperationMetadata, OperationResponse};
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::put_command::{Put, PutAttributes, PutEntity, RegistryReference};
@@ -207,6 +208,10 @@ impl Catalog {
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut registry.attributes, found);
+        if before.is_none() && self.has(Gate::PUT_DEFAULTS) {
+            let initial = attributes.sessions.clone().for_new_registry();
+            registry.attributes.sessions = registry.attributes.sessions.patched(&initial);
+        }
         let defaults = SpaceSettingsPatch::default().for_new_registry();
         attributes.put_settings(
             &mut registry.attributes.sessions,
