@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use rookery_engine::domain::credential::check_password;
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
 use rookery_engine::domain::labels::Labels;
@@ -101,6 +102,7 @@ fn response(table: DeviceTable<'_>) -> pb::ParseCsvResponse {
         errors: messages(errors),
         warnings: messages(warnings),
         skipped_columns: skipped.collect(),
+        has_taken_ids: false,
     }
 }
 
@@ -131,7 +133,7 @@ fn without_formula_guard(cell: &str) -> &str {
 }
 
 fn violations(device: &pb::CsvDevice) -> Vec<String> {
-    let pb::CsvDevice { id, name, certificate_pem: pem, .. } = device;
+    let pb::CsvDevice { id, name, password, certificate_pem: pem, .. } = device;
     let checks = [
         (id.is_empty() && name.is_empty()).then(|| "the device has neither a name nor an ID".to_owned()),
         id::check(id).err().filter(|_| !id.is_empty()).map(|error| format!("id {error}")),
@@ -139,6 +141,10 @@ fn violations(device: &pb::CsvDevice) -> Vec<String> {
         check_description(&device.description).err().map(|error| format!("description {error}")),
         DeviceType::parse_optional(&device.r#type).err().map(|error| format!("device.type {error}")),
         Labels::parse(&device.labels).err().map(|error| format!("labels: {error}")),
+        check_password(password)
+            .err()
+            .filter(|_| !password.is_empty())
+            .map(|error| format!("password {error}")),
         parse_pem(pem).err().filter(|_| !pem.is_empty()).map(|error| error.to_string()),
     ];
     checks.into_iter().flatten().collect()

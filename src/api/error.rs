@@ -171,6 +171,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::RolloutArchived { .. }
         | Rejection::RolloutFinished { .. }
         | Rejection::FailuresNotAccepted { .. }
+        | Rejection::WaveNotAwaited { .. }
         | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::AuthorityDenied { .. } => Code::PermissionDenied,

@@ -14,6 +14,7 @@
 //! * [`queue_reports`], [`member_reports`] and [`output_reports`] fetch backlogs and counters from partitions and
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
+//! * [`rebalance`] plans how to spread clients over the nodes.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
 //! * [`crl`] verifies and stores certificate revocation lists.
@@ -48,6 +49,7 @@ pub mod peer;
 pub mod problems;
 pub mod publish;
 mod queue_reports;
+pub mod rebalance;
 pub mod request_id;
 mod rest;
 mod revivals;

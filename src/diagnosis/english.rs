@@ -463,7 +463,7 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
         ),
         Refusal::NotListed => (
             "the CA admits only listed devices, and no device has the name in the certificate",
-            "Create a device with that name and no credentials, or set the CA's admit to any.",
+            "Create a device with that name and no credentials, or remove the CA and add it again with admit any.",
         ),
         Refusal::NameTaken => (
             "the device named in the certificate has or had another credential",

@@ -737,9 +737,13 @@ impl ::prost::Name for CallerDetails {
         "type.googleapis.com/rookery.admin.v1.CallerDetails".into()
     }
 }
-/// Has no parameters.
+/// Selects the details.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListFoldersRequest {}
+pub struct ListFoldersRequest {
+    /// Also lists the registries and brokers of each folder.
+    #[prost(bool, tag = "360")]
+    pub with_spaces: bool,
+}
 impl ::prost::Name for ListFoldersRequest {
     const NAME: &'static str = "ListFoldersRequest";
     const PACKAGE: &'static str = "rookery.admin.v1";
@@ -767,7 +771,7 @@ impl ::prost::Name for ListFoldersResponse {
     }
 }
 /// A folder, and the number of resources in it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FolderSummary {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
@@ -777,6 +781,9 @@ pub struct FolderSummary {
     pub devices: u64,
     #[prost(uint64, tag = "4")]
     pub brokers: u64,
+    /// Empty without `with_spaces`.
+    #[prost(message, repeated, tag = "360")]
+    pub spaces: ::prost::alloc::vec::Vec<SpaceSummary>,
 }
 impl ::prost::Name for FolderSummary {
     const NAME: &'static str = "FolderSummary";
@@ -786,6 +793,27 @@ impl ::prost::Name for FolderSummary {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.FolderSummary".into()
+    }
+}
+/// A registry or broker in a folder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpaceSummary {
+    /// `registry` or `broker`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SpaceSummary {
+    const NAME: &'static str = "SpaceSummary";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.SpaceSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.SpaceSummary".into()
     }
 }
 /// The name or ID to look up.
@@ -857,7 +885,8 @@ pub struct ListAuditRecordsRequest {
     /// matches.
     #[prost(string, tag = "3")]
     pub subject_id: ::prost::alloc::string::String,
-    /// The ID or name of a registry, device, broker or other resource, even a deleted one.
+    /// The ID or name of a registry, device, broker or other resource, even a deleted one. The name of an output, CA or
+    /// rollout needs no registry. Both this field and `subject_id` ignore the case of ASCII letters.
     #[prost(string, tag = "4")]
     pub resource_id: ::prost::alloc::string::String,
     /// The maximum number of records; 0 means 100.
@@ -2002,6 +2031,64 @@ impl ::prost::Name for GetFleetRequest {
         "type.googleapis.com/rookery.admin.v1.GetFleetRequest".into()
     }
 }
+/// Sets how uneven the nodes may stay.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetRebalancePlanRequest {
+    /// How far a node may exceed its even share, in percent.
+    #[prost(int64, tag = "1")]
+    pub tolerance_percent: i64,
+}
+impl ::prost::Name for GetRebalancePlanRequest {
+    const NAME: &'static str = "GetRebalancePlanRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.GetRebalancePlanRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.GetRebalancePlanRequest".into()
+    }
+}
+/// The sessions to move.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RebalancePlan {
+    /// The serving nodes.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeShare>,
+}
+impl ::prost::Name for RebalancePlan {
+    const NAME: &'static str = "RebalancePlan";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RebalancePlan".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RebalancePlan".into()
+    }
+}
+/// How many sessions a node has and should have.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeShare {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub sessions: u64,
+    /// The node's even share of all sessions.
+    #[prost(uint64, tag = "3")]
+    pub share: u64,
+    /// The sessions to disconnect. Backends and live views stay connected, so this can be less than the excess.
+    #[prost(uint64, tag = "4")]
+    pub to_move: u64,
+}
+impl ::prost::Name for NodeShare {
+    const NAME: &'static str = "NodeShare";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.NodeShare".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.NodeShare".into()
+    }
+}
 /// The current numbers of registries, devices and brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fleet {
@@ -2412,6 +2499,33 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.ClusterService", "GetFleet"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns how many clients each serving node must disconnect with `NodeService.Shed` to spread clients evenly.
+        pub async fn get_rebalance_plan(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetRebalancePlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::RebalancePlan>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.ClusterService/GetRebalancePlan",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "rookery.admin.v1.ClusterService",
+                        "GetRebalancePlan",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists the members recorded in the Raft log. Does not contact other nodes.
         pub async fn list_members(
             &mut self,
@@ -2600,6 +2714,13 @@ pub mod cluster_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn get_rebalance_plan_codec() -> crate::server::UnaryCodec<
+        super::GetRebalancePlanRequest,
+        super::RebalancePlan,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn list_members_codec() -> crate::server::UnaryCodec<
         super::ListMembersRequest,
         super::ListMembersResponse,
@@ -2647,6 +2768,11 @@ pub mod cluster_service_server {
             &self,
             request: Request<super::GetFleetRequest>,
         ) -> impl Future<Output = Result<Response<super::Fleet>, Status>> + Send;
+        /// Returns how many clients each serving node must disconnect with `NodeService.Shed` to spread clients evenly.
+        fn get_rebalance_plan(
+            &self,
+            request: Request<super::GetRebalancePlanRequest>,
+        ) -> impl Future<Output = Result<Response<super::RebalancePlan>, Status>> + Send;
         /// Lists the members recorded in the Raft log. Does not contact other nodes.
         fn list_members(
             &self,
@@ -2752,6 +2878,12 @@ pub mod cluster_service_server {
                     call.unary(
                         get_fleet_codec(),
                         |it, request| async move { it.get_fleet(request).await },
+                    )
+                }
+                "/rookery.admin.v1.ClusterService/GetRebalancePlan" => {
+                    call.unary(
+                        get_rebalance_plan_codec(),
+                        |it, request| async move { it.get_rebalance_plan(request).await },
                     )
                 }
                 "/rookery.admin.v1.ClusterService/ListMembers" => {
@@ -3228,7 +3360,8 @@ pub struct Persistence {
     /// The partition that stores the session's queue.
     #[prost(uint32, tag = "5")]
     pub partition: u32,
-    /// Absent in lists of connected sessions, and if the partition did not respond within five seconds.
+    /// Absent in lists of connected sessions without `with_queues`, and if the partition did not respond within five
+    /// seconds.
     #[prost(message, optional, tag = "6")]
     pub queue: ::core::option::Option<QueueState>,
 }
@@ -3328,6 +3461,9 @@ pub struct ListSessionsRequest {
     /// so a page that is not the last may be short or empty.
     #[prost(string, tag = "12")]
     pub client_id_contains: ::prost::alloc::string::String,
+    /// Also reads `persistence.queue` of connected sessions from their partitions. Has no effect with `order`.
+    #[prost(bool, tag = "360")]
+    pub with_queues: bool,
 }
 /// Nested message and enum types in `ListSessionsRequest`.
 pub mod list_sessions_request {
@@ -3736,6 +3872,9 @@ pub struct RouteTarget {
     /// `registry`, `device` or `broker`.
     #[prost(string, tag = "9")]
     pub entity_type: ::prost::alloc::string::String,
+    /// Whether the recipient is a live view of the API, rather than an MQTT client.
+    #[prost(bool, tag = "360")]
+    pub live_view: bool,
 }
 impl ::prost::Name for RouteTarget {
     const NAME: &'static str = "RouteTarget";

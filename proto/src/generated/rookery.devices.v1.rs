@@ -1765,10 +1765,14 @@ pub struct ParseCsvRequest {
     /// The encoding to use if the file is neither UTF-8 nor UTF-16, such as `windows-1252`.
     #[prost(string, tag = "2")]
     pub encoding: ::prost::alloc::string::String,
-    /// The registry that the devices are for. If the caller is an editor of it, the response warns of rows that bring back
-    /// a deleted device or certificate, and omits the certificates that provisioning has recorded as revoked.
+    /// The registry that the devices are for. If the caller is an editor of it, the call is a dry run of creating them. The
+    /// response then omits the devices that the registry already has, warns of rows that bring back a deleted device or
+    /// certificate, and omits the certificates that provisioning has recorded as revoked.
     #[prost(string, tag = "50")]
     pub registry_id: ::prost::alloc::string::String,
+    /// Drops the file's IDs, so that the devices get generated ones. A device without a name is named after its old ID.
+    #[prost(bool, tag = "360")]
+    pub new_ids: bool,
 }
 impl ::prost::Name for ParseCsvRequest {
     const NAME: &'static str = "ParseCsvRequest";
@@ -1789,12 +1793,15 @@ pub struct ParseCsvResponse {
     /// Sorted by line.
     #[prost(message, repeated, tag = "2")]
     pub errors: ::prost::alloc::vec::Vec<CsvMessage>,
-    /// Lines that bring back something deleted, followed by skipped or suspicious lines.
+    /// Lines that bring back something deleted, followed by existing devices, and skipped or suspicious lines.
     #[prost(message, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<CsvMessage>,
     /// The names of unused columns. An unnamed column with values appears as its position, such as `#3`.
     #[prost(string, repeated, tag = "4")]
     pub skipped_columns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether some errors are IDs that are taken, which `new_ids` avoids.
+    #[prost(bool, tag = "360")]
+    pub has_taken_ids: bool,
 }
 impl ::prost::Name for ParseCsvResponse {
     const NAME: &'static str = "ParseCsvResponse";
@@ -1837,6 +1844,8 @@ pub struct CsvDevice {
     /// `device`, `user` or `service`, from the column `device.type`; empty if there is none.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
+    #[prost(bool, tag = "360")]
+    pub disabled: bool,
 }
 impl ::prost::Name for CsvDevice {
     const NAME: &'static str = "CsvDevice";
@@ -2507,6 +2516,11 @@ pub struct ResumeRolloutRequest {
     /// Accepts the failures so far. `failures_max` then applies to later failures only.
     #[prost(bool, tag = "3")]
     pub accept_failures: bool,
+    /// Approves only this wave, so that a repeated call cannot approve the next one. Changes nothing if the wave is already
+    /// open, and fails with FAILED_PRECONDITION if the rollout does not wait for it. Cannot be combined with
+    /// `accept_failures`.
+    #[prost(uint32, tag = "360")]
+    pub wave: u32,
 }
 impl ::prost::Name for ResumeRolloutRequest {
     const NAME: &'static str = "ResumeRolloutRequest";

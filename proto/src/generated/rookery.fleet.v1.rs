@@ -2658,6 +2658,11 @@ pub struct DeviceSummary {
     /// `device`, `user` or `service`.
     #[prost(string, tag = "250")]
     pub r#type: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "360")]
+    pub topic_aliases: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for DeviceSummary {
     const NAME: &'static str = "DeviceSummary";
@@ -3047,6 +3052,15 @@ pub struct RefusedClient {
     /// Set if the client would be anonymous on these addresses of the node, but connected to another.
     #[prost(string, repeated, tag = "271")]
     pub anonymous_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Without `entity_id`: the ID of the only device whose name is the username or the certificate's common name, if any.
+    #[prost(string, tag = "360")]
+    pub named_device_id: ::prost::alloc::string::String,
+    /// When the client certificate was removed, alone or with its owner, as far as the operation history shows.
+    #[prost(message, optional, tag = "361")]
+    pub removed_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The name or ID of the certificate's owner at that time.
+    #[prost(string, tag = "362")]
+    pub removed_from: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RefusedClient {
     const NAME: &'static str = "RefusedClient";

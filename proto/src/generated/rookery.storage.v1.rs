@@ -2961,7 +2961,7 @@ pub struct RolloutChange {
     pub name: ::prost::alloc::string::String,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
-    #[prost(oneof = "rollout_change::Action", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "rollout_change::Action", tags = "4, 5, 6, 7, 8, 360")]
     pub action: ::core::option::Option<rollout_change::Action>,
 }
 /// Nested message and enum types in `RolloutChange`.
@@ -2997,6 +2997,9 @@ pub mod rollout_change {
         Cancel(bool),
         #[prost(message, tag = "8")]
         Steps(Steps),
+        /// The approved wave, from 0.
+        #[prost(uint32, tag = "360")]
+        Approve(u32),
     }
 }
 impl ::prost::Name for RolloutChange {

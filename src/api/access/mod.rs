@@ -225,13 +225,14 @@ impl AccessGate {
         token: &ApiToken,
         request: Request<Body>,
     ) -> Result<Request<Body>, Status> {
-        let verdict = decision::before_reading(token, method)?;
-        let definition = method.request.as_ref();
-        let Some(definition) = definition.filter(|_| verdict != Verdict::Allowed || method.is_audited) else {
-            return Ok(request);
+        let verdict = decision::before_reading(token, method);
+        let is_read = method.is_audited || matches!(verdict, Ok(Verdict::Depends(_)));
+        let Some(definition) = method.request.as_ref().filter(|_| is_read) else {
+            return verdict.map(|_| request).map_err(Status::from);
         };
         let (parts, body) = request.into_parts();
-        let (message, body) = message::read(body, definition, self.request_bytes_max).await?;
+        let read = message::read(body, definition, self.request_bytes_max).await;
+        let (message, body) = read.map_err(|status| verdict.clone().err().map_or(status, Status::from))?;
         if let Some(message) = &message {
             let (names, catalog) = (names_of(message), self.tokens.catalog());
             let folder = names.iter().find_map(|name| name.folder(&catalog));
@@ -244,7 +245,7 @@ impl AccessGate {
             }
             call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
         }
-        if let Verdict::Depends(action) = verdict {
+        if let Verdict::Depends(action) = verdict? {
             let unreadable = || Status::invalid_argument("the request cannot be read");
             let message = message.ok_or_else(unreadable)?;
             self.decide(token, method, action, &message, &parts.headers).await?;

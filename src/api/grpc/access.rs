@@ -63,8 +63,9 @@ impl AccessService for AccessApi {
         &self,
         request: Request<pb::ListFoldersRequest>,
     ) -> Result<Response<pb::ListFoldersResponse>, Status> {
-        let (call, _) = accept(request)?;
-        let folders = self.scan(move |catalog| folders(catalog, &call.caller.token)).await?;
+        let (call, request) = accept(request)?;
+        let folders =
+            self.scan(move |catalog| folders(catalog, &call.caller.token, request.with_spaces)).await?;
         Ok(Response::new(pb::ListFoldersResponse { folders }))
     }
 
@@ -79,15 +80,25 @@ impl AccessService for AccessApi {
     }
 }
 
-fn folders(catalog: &Catalog, reader: &ApiToken) -> Vec<pb::FolderSummary> {
+fn folders(catalog: &Catalog, reader: &ApiToken, with_spaces: bool) -> Vec<pb::FolderSummary> {
+    let space = |kind: &str, id: &str, name: &str| {
+        with_spaces.then(|| pb::SpaceSummary {
+            kind: kind.to_owned(),
+            id: id.to_owned(),
+            name: name.to_owned(),
+        })
+    };
     let mut folders = BTreeMap::<_, pb::FolderSummary>::new();
     for registry in catalog.all_registries() {
         let folder = folders.entry(&registry.attributes.folder_id).or_default();
         folder.registries += 1;
         folder.devices += catalog.device_count(&registry.id);
+        folder.spaces.extend(space("registry", registry.id.as_str(), &registry.attributes.name));
     }
     for broker in catalog.all_brokers() {
-        folders.entry(&broker.attributes.folder_id).or_default().brokers += 1;
+        let folder = folders.entry(&broker.attributes.folder_id).or_default();
+        folder.brokers += 1;
+        folder.spaces.extend(space("broker", broker.id.as_str(), &broker.attributes.name));
     }
     let readable = folders.into_iter().filter(|(id, _)| reader.allows_in(id, ApiAction::Inspect));
     readable.map(|(id, counts)| pb::FolderSummary { id: id.as_str().to_owned(), ..counts }).collect()

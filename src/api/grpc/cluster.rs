@@ -12,12 +12,13 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::BroadcastStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, accept, run_blocking};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name, select_member};
 use crate::api::partitions;
 use crate::api::problems::{self, ProblemKind};
+use crate::api::rebalance;
 
 /// The per-node timeout of a status request. It is short because operators check the status when a node hangs.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
@@ -150,6 +151,17 @@ impl ClusterService for ClusterApi {
             format: overview.format,
             queues,
         }))
+    }
+
+    async fn get_rebalance_plan(
+        &self,
+        request: Request<pb::GetRebalancePlanRequest>,
+    ) -> Result<Response<pb::RebalancePlan>, Status> {
+        let (_, request) = accept(request)?;
+        let overview = self.backend.operators.overview();
+        let nodes = join_all(overview.members.iter().map(|member| self.status_of(member))).await;
+        let (catalog, tolerance) = (self.backend.catalog.view(), request.tolerance_percent.unsigned_abs());
+        run_blocking(move || rebalance::plan(&nodes, tolerance, &catalog)).await.map(Response::new)
     }
 
     async fn get_fleet(&self, request: Request<pb::GetFleetRequest>) -> Result<Response<pb::Fleet>, Status> {

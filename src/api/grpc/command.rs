@@ -1,5 +1,6 @@
 //! `rookery.devices.v1.CommandService`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,11 +18,14 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
 use super::call::{Backend, accept, not_found};
+use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::audit::{AffectedResource, FailedAfterChange};
 use crate::api::convert::timestamp;
 use crate::api::error::{ApiError, with_metadata};
 use crate::api::validate::{FieldViolation, subtopic};
 use crate::fleet::rollouts::overlap::overtaken_by_command;
+use crate::fleet::rollouts::plan::{DeviceInView, PlanCache};
+use crate::fleet::rollouts::standing;
 
 /// Maximum number of commands in a response.
 const LISTED_MAX: usize = 1000;
@@ -35,11 +39,34 @@ const CALL_GRACE: Duration = Duration::from_secs(2);
 pub struct CommandApi {
     backend: Backend,
     waiting_calls: Semaphore,
+    /// Limits the threads that evaluate the conditions of rollouts.
+    evaluations: Arc<Semaphore>,
 }
 
 impl CommandApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, waiting_calls: Semaphore::new(WAITING_CALLS_MAX) }
+        Self { backend, waiting_calls: Semaphore::new(WAITING_CALLS_MAX), evaluations: Arc::new(Semaphore::new(SCANS_MAX)) }
+    }
+
+    /// Those of the named rollouts that have selected the device, or will. The command is already stored, so a failed
+    /// evaluation keeps all names instead of failing the call.
+    async fn selecting(&self, id: &DeviceId, rollouts: Vec<String>) -> Vec<String> {
+        if rollouts.is_empty() {
+            return rollouts;
+        }
+        let (catalog, id, mut names) = (self.backend.catalog.view(), id.clone(), rollouts.clone());
+        let evaluation = on_own_thread(&self.evaluations, move || {
+            let Some(device) = catalog.device(id.as_str()) else { return Ok(names) };
+            let (seen, mut plans) =
+                (DeviceInView { catalog: &catalog, device, now: clock::now() }, PlanCache::default());
+            names.retain(|name| {
+                catalog.rollout(&device.registry_id, name).is_some_and(|rollout| {
+                    rollout.records.stored(&id).is_some() || standing::is_pending(rollout, seen, &mut plans)
+                })
+            });
+            Ok(names)
+        });
+        evaluation.await.unwrap_or(rollouts)
     }
 }
 
@@ -174,6 +201,7 @@ impl CommandService for CommandApi {
                 .map(|it| (overtaken_by_command(catalog, it, &sent), catalog.reports_via_gateway(it)))
                 .unwrap_or_default()
         });
+        let overtakes = self.selecting(&device, overtakes).await;
         Ok(Response::new(pb::Command { overtakes, via_gateway, ..to_pb(&device, &sent) }))
     }
 

@@ -4,20 +4,23 @@ use std::sync::Arc;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, NewCertificate, Put, PutAttributes, PutCredentials, PutEntity, RegistryReference, Revived,
+    Catalog, Change, Command, CreateDevice, Mutation, NewCertificate, NewCredentials, Put, PutAttributes,
+    PutCredentials, PutEntity, RegistryReference, Rejection, Revived,
 };
-use rookery_engine::domain::credential::Fingerprint;
-use rookery_engine::domain::id::{OperationId, RegistryId};
+use rookery_engine::domain::device_type::DeviceType;
+use rookery_engine::domain::id::{DeviceId, OperationId, RegistryId};
+use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::token::ApiAction;
 use rookery_engine::input::document::TextEncoding;
-use rookery_engine::store::CatalogHandle;
-use rookery_engine::verify::certificate::parse_pem;
+use rookery_engine::store::{CatalogHandle, fresh_id};
 use rookery_proto::rookery::devices::v1::{self as pb, import_service_server::ImportService};
 use smol_str::SmolStr;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::call::accept;
+use crate::api::convert::attributes::topic_aliases;
+use crate::api::credential::read_certificate;
 use crate::api::device_csv;
 use crate::api::error::ApiError;
 use crate::api::revivals::RemovedItems;
@@ -58,13 +61,68 @@ impl ImportService for ImportApi {
         let parsing = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut parsed = device_csv::parse(&request.content, encoding);
+            if request.new_ids {
+                parsed.devices.iter_mut().for_each(drop_id);
+            }
             if let Some(registry) = registry {
+                skip_existing(&mut parsed, &registry, &catalog);
                 skip_deleted(&mut parsed, &registry, &catalog);
+                try_creating(&mut parsed, &registry, catalog);
             }
             parsed
         });
         parsing.await.map(Response::new).map_err(|_| Status::internal("the file could not be parsed"))
     }
+}
+
+fn drop_id(device: &mut pb::CsvDevice) {
+    let id = std::mem::take(&mut device.id);
+    if device.name.is_empty() {
+        device.name = id;
+    }
+}
+
+/// Omits the devices that the registry already has, so that an interrupted import can be repeated.
+fn skip_existing(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, catalog: &Catalog) {
+    let exists = |device: &mut pb::CsvDevice| match device.id.as_str() {
+        "" => catalog.device_by_name(registry, &device.name).is_some(),
+        id => catalog.device(id).is_some_and(|it| it.registry_id == *registry),
+    };
+    let skipped = parsed.devices.extract_if(.., exists).map(|device| pb::CsvMessage {
+        line: device.line,
+        text: "the registry already has this device, which stays unchanged".to_owned(),
+    });
+    parsed.warnings.splice(..0, skipped);
+}
+
+/// Creates the devices in a copy of the catalog, which finds taken names, IDs, aliases and certificates, and limits.
+fn try_creating(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, mut copy: Catalog) {
+    for device in &parsed.devices {
+        let change = Change::CreateDevice(CreateDevice {
+            id: DeviceId::new(if device.id.is_empty() { fresh_id() } else { SmolStr::new(&device.id) }),
+            device_type: device.r#type.parse().unwrap_or(DeviceType::Device),
+            registry_id: registry.clone(),
+            name: SmolStr::new(&device.name),
+            description: SmolStr::default(),
+            labels: Labels::default(),
+            topic_aliases: topic_aliases(device.topic_aliases.clone()),
+            credentials: NewCredentials { certificates: certificates_of(device), password: None },
+        });
+        let (at, operation_id) = (clock::now(), OperationId::new(fresh_id()));
+        let mutation =
+            Mutation { at, operation_id, subject: SmolStr::default(), idempotency_key: None, change };
+        if let Err(rejection) = copy.apply(copy.applied_index(), Command::Mutate(mutation), &mut Vec::new()) {
+            parsed.has_taken_ids |= matches!(rejection, Rejection::IdTaken { .. });
+            parsed.errors.push(pb::CsvMessage { line: device.line, text: rejection.to_string() });
+        }
+    }
+    if !parsed.errors.is_empty() {
+        parsed.devices.clear();
+    }
+}
+
+fn certificates_of(device: &pb::CsvDevice) -> Vec<NewCertificate> {
+    read_certificate("certificate_pem", &device.certificate_pem).into_iter().collect()
 }
 
 /// Removes deleted devices and certificates, and warns about them and about pruned ones. These warnings come first,
@@ -90,11 +148,6 @@ fn skip_deleted(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, catalo
 /// The identity and the certificate of a row, as a fleet file would give them. The put is never applied.
 fn put_of(device: &pb::CsvDevice, registry: &RegistryId) -> Put {
     let given = |text: &str| (!text.is_empty()).then(|| SmolStr::new(text));
-    let certificate = parse_pem(&device.certificate_pem).ok().map(|(parsed, text)| NewCertificate {
-        digest: parsed.sha256,
-        fingerprint: Fingerprint::from_sha1(&parsed.sha1),
-        certificate_data: Arc::from(&*text),
-    });
     Put {
         at: clock::now(),
         operation_id: OperationId::new(""),
@@ -104,10 +157,7 @@ fn put_of(device: &pb::CsvDevice, registry: &RegistryId) -> Put {
             name: given(&device.name),
             ..PutAttributes::default()
         },
-        credentials: PutCredentials {
-            certificates: certificate.into_iter().collect(),
-            ..PutCredentials::default()
-        },
+        credentials: PutCredentials { certificates: certificates_of(device), ..PutCredentials::default() },
         entity: PutEntity::Device {
             registry: RegistryReference::Id(registry.clone()),
             device_type: None,

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Command, PageRequest, Rejection, Resource, SetPermanent, StoredMessage, StoredPage, StoredQuery,
+    Catalog, Command, PageRequest, RegistryStatus, Rejection, Resource, SetPermanent, StoredMessage,
+    StoredPage, StoredQuery,
 };
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::principal::{Principal, SpaceId};
@@ -118,6 +119,15 @@ async fn delete(catalog: CatalogHandle, space: SpaceId, message: Arc<StoredMessa
     }
 }
 
+/// Rejects a live view before it connects, because a rejected CONNECT would be listed as a rejected client.
+fn check_enabled(catalog: &Catalog, reader: &Principal) -> Result<(), Status> {
+    let registry = catalog.registry(reader.space().as_str());
+    if registry.is_some_and(|it| it.status == RegistryStatus::Disabled) {
+        return Err(Status::failed_precondition("the registry is disabled, so it has no live messages"));
+    }
+    Ok(())
+}
+
 /// The client ID under which a live view appears in the session list.
 fn client_id(catalog: &Catalog, token: &TokenId) -> String {
     let name = catalog.token(token).map_or("", |token| token.name.as_str());
@@ -168,6 +178,7 @@ impl MessageService for MessageApi {
         let peer = Peer::of(request.extensions()).ok_or_else(|| Status::internal("no address"))?;
         let (call, mut request) = accept(request)?;
         let principal = self.reader(&request)?;
+        self.backend.catalog.read(|catalog| check_enabled(catalog, &principal))?;
         self.backend.catalog.read(|catalog| {
             request.filter = names::resolve_topic(catalog, &principal, &request.filter);
             names::resolve_filters(catalog, &principal, &mut request.more_filters);

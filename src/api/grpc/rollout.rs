@@ -120,6 +120,32 @@ impl RolloutApi {
         Ok(Response::new(convert::rollout(&applied)))
     }
 
+    /// Approves the wave that the request names, and no other.
+    async fn approve(
+        &self,
+        call: &Call,
+        request: &pb::ResumeRolloutRequest,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let invalid = |rule: String| ApiError::from(FieldViolation::new("wave", rule));
+        if request.accept_failures {
+            return Err(invalid("cannot be combined with accept_failures".to_owned()).into());
+        }
+        let wave = u8::try_from(request.wave - 1)
+            .map_err(|_| invalid(format!("must be a wave of the rollout (got {})", request.wave)))?;
+        let (catalog, registry, name) = (&self.backend.catalog, &request.registry_id, &request.name);
+        if catalog.supports(Feature::WAVE_APPROVALS) {
+            return self.change(call, registry, name, RolloutAction::Approve { wave }).await;
+        }
+        // The log of format 10 cannot name the wave, so this node checks it just before.
+        catalog.catch_up(None).await.map_err(ApiError::from)?;
+        let found = catalog.read(|it| it.require_rollout(&RegistryId::new(registry), name).cloned());
+        let rollout = found.map_err(ApiError::from)?;
+        match rollout.check_approval(wave).map_err(ApiError::from)? {
+            true => self.change(call, registry, name, RolloutAction::Resume { accept_failures: false }).await,
+            false => Ok(Response::new(convert::rollout(&rollout))),
+        }
+    }
+
     /// Waits briefly until a bulk change has reached its devices, so that the caller's next change comes after it.
     async fn until_applied(&self, mut rollout: Arc<Rollout>) -> Arc<Rollout> {
         let begun = clock::monotonic();
@@ -216,6 +242,9 @@ impl RolloutService for RolloutApi {
         request: Request<pb::ResumeRolloutRequest>,
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, request) = accept(request)?;
+        if request.wave > 0 {
+            return self.approve(&call, &request).await;
+        }
         let action = RolloutAction::Resume { accept_failures: request.accept_failures };
         self.change(&call, &request.registry_id, &request.name, action).await
     }

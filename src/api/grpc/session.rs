@@ -160,12 +160,14 @@ impl SessionService for SessionApi {
             false => view.sessions(&filter, &page),
         });
         let found = listing.await?;
-        // Connection IDs have no queues, so listing connected sessions queries no partition.
-        let reports =
-            QueueReports::of(&self.backend.queues, &catalog, found.items.iter().map(|it| it.id)).await;
-        let sessions = found.items.iter().filter_map(|session| {
-            Some(SessionParts::find(&catalog, session.id)?.to_pb(&overview, reports.found.get(&session.id)))
-        });
+        let parts: Vec<_> = found.items.iter().filter_map(|it| SessionParts::find(&catalog, it.id)).collect();
+        // Connection IDs have no queues, so they need no partition.
+        let owners: Vec<_> = parts
+            .iter()
+            .map(|it| if request.with_queues { it.subscriber.id } else { it.listed().id })
+            .collect();
+        let reports = QueueReports::of(&self.backend.queues, &catalog, owners.into_iter()).await;
+        let sessions = parts.iter().map(|it| it.to_pb(&overview, reports.found.get(&it.subscriber.id)));
         let next_page_token = found.next_token_text();
         Ok(Response::new(pb::ListSessionsResponse {
             sessions: sessions.collect(),

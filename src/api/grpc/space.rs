@@ -129,6 +129,7 @@ impl SpaceService for SpaceApi {
                 topic: found.name.to_string(),
                 qos: group.and_then(|group| highest_qos(&catalog, group)).unwrap_or(found.qos).bits().into(),
                 group: group.map(|group| group.name().to_owned()).unwrap_or_default(),
+                live_view: parts.as_ref().is_some_and(|it| it.listed().is_view()),
             }
         });
         let space = publisher.space();

@@ -110,6 +110,14 @@ where
 
 /// Rewrites a serde error to state the expected type without quoting the value.
 fn rule(error: &str) -> String {
+    // The field's path says more than its position.
+    let error = error.rsplit_once(" at line ").map_or(error, |(rule, _)| rule);
+    if ["invalid digit", "cannot parse integer"].iter().any(|start| error.starts_with(start)) {
+        return "must be a whole number".to_owned();
+    }
+    if error.starts_with("number too ") {
+        return "is out of range".to_owned();
+    }
     let is_about_a_value = ["invalid type: ", "invalid value: "].iter().any(|start| error.starts_with(start));
     match error.rsplit_once(", expected ").filter(|_| is_about_a_value) {
         Some((_, expected)) => format!("must be {expected}"),

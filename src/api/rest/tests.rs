@@ -82,14 +82,14 @@ fn parameters_that_cannot_be_understood_are_named() {
 fn body_errors_give_the_position_but_not_the_value() {
     let cases: [(&[u8], &str); 7] = [
         (b"{\"registryId\": \"a\"", "body: must be JSON: EOF while parsing an object at line 1 column 18"),
-        (b"{\"password\": 4711}", "password: must be a string at line 1 column 17"),
+        (b"{\"password\": 4711}", "password: must be a string"),
         (
             b"{\"certificates\": [{\"certificateData\": [\"secret\"]}]}",
-            "certificates[0].certificateData: must be a string at line 1 column 38",
+            "certificates[0].certificateData: must be a string",
         ),
         (b"{} {\"a\": 1}", "body: must be one JSON object: trailing characters at line 1 column 4"),
-        (b"[]", "body: must be a map at line 1 column 0"),
-        (b"{\"nonsense\": 1}", "body: unrecognized field name 'nonsense' at line 1 column 11"),
+        (b"[]", "body: must be a map"),
+        (b"{\"nonsense\": 1}", "body: unrecognized field name 'nonsense'"),
         (
             b"{\xff}",
             "body: must be UTF-8 text (it is in another encoding, or no text at all); save it as UTF-8",

@@ -11,7 +11,6 @@ use rookery_engine::actors::close::CloseReason;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::actors::shard::Control;
 use rookery_engine::domain::catalog::{Catalog, PageRequest, SessionFilter};
-use rookery_engine::domain::credential::CredentialReference;
 use rookery_engine::domain::plain_text;
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::session::{Session, SessionId};
@@ -21,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout};
 
+use crate::api::rebalance::is_movable;
 use crate::config::{self, Config};
 
 /// Log filters name this target, so it does not follow the module path.
@@ -235,15 +235,11 @@ fn sessions_to_move(environment: &Environment, max: usize) -> Vec<SessionId> {
     movable.into_iter().take(max).map(|(_, _, id)| id).collect()
 }
 
-/// The priority for rebalancing; lower values move first. `None` for API sessions and registry backends: there are few
-/// of them, and a backend would miss messages from the whole fleet.
+/// The priority for rebalancing; lower values move first. `None` for a session that stays.
 fn rebalance_priority(session: &Session, catalog: &Catalog) -> Option<u8> {
-    if matches!(session.credential, CredentialReference::Token(_)) {
-        return None;
-    }
     match session.principal {
-        Principal::Registry(_) => None,
-        Principal::Device { .. } => Some(0),
+        _ if !is_movable(session) => None,
+        Principal::Device { .. } | Principal::Registry(_) => Some(0),
         // All clients of a broker share one username. Wildcard or shared subscriptions suggest a backend.
         Principal::Broker(_) => {
             let mut filters = catalog.subscriber_of(session.id)?.subscriptions.iter();

@@ -63,6 +63,9 @@ pub enum RolloutSubcommand {
         /// Continue even though too many devices have failed, and count failures from zero again
         #[arg(long)]
         accept_failures: bool,
+        /// Approve only this wave, so that repeating the command cannot approve the next one
+        #[arg(long, conflicts_with = "accept_failures", value_parser = clap::value_parser!(u32).range(1..))]
+        wave: Option<u32>,
     },
     /// End a rollout and cancel its pending commands. Stored configs remain
     Cancel(NamedRollout),

@@ -7,13 +7,14 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::input::document::TextEncoding;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
 use super::listing::Listing;
 use super::rollout_texts::{
-    change_text, check_bulk_change, progress, unsuccessful_end, warn_about_start, wave_text,
+    awaited_wave, change_text, check_bulk_change, progress, unsuccessful_end, warn_about_start, wave_text,
 };
 use crate::arguments::Format;
 use crate::arguments::rollout::{NamedRollout, RolloutSubcommand};
@@ -71,24 +72,47 @@ impl CommandContext {
             }
             RolloutSubcommand::Get { rollout, wait_s } => (rollout, "Get", json!({}), *wait_s),
             RolloutSubcommand::Pause(rollout) => (rollout, "Pause", json!({}), None),
-            RolloutSubcommand::Resume { rollout, accept_failures } => {
-                (rollout, "Resume", json!({ "accept_failures": accept_failures }), None)
+            RolloutSubcommand::Resume { rollout, accept_failures, wave } => {
+                return self.resume_rollout(rollout, *accept_failures, *wave).await;
             }
             RolloutSubcommand::Cancel(rollout) => (rollout, "Cancel", json!({}), None),
         };
         request["registry_id"] = json!(REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?);
         request["name"] = json!(named.name);
-        if matches!(method, "Resume" | "Cancel") && self.needs_approval() {
+        if method == "Cancel" && self.needs_approval() {
             let named = json!({ "registry_id": request["registry_id"], "name": named.name });
             let rollout: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Get", named).await?)?;
-            self.approve_rollout(&format!("{} rollout {:?}", method.to_lowercase(), rollout.name), &rollout)
-                .await?;
+            self.approve_rollout(&format!("cancel rollout {:?}", rollout.name), &rollout).await?;
         }
         let mut answer = self.client.call(ROLLOUTS, method, request).await?;
         if matches!(command, RolloutSubcommand::Cancel(_)) {
             self.wait_while_applying(&mut answer).await?;
         }
         self.report_rollout(answer, wait_s).await
+    }
+
+    /// An approval always names its wave, so that a retry of the request cannot approve the next one.
+    async fn resume_rollout(
+        &mut self,
+        named: &NamedRollout,
+        accept_failures: bool,
+        wave: Option<u32>,
+    ) -> Result<(), CliError> {
+        if wave.is_some() {
+            self.client.require_feature(Feature::WAVE_APPROVALS).await?;
+        }
+        let registry_id = REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?;
+        let mut request = json!({ "registry_id": registry_id, "name": named.name });
+        let rollout: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Get", request.clone()).await?)?;
+        let wave = wave.or(awaited_wave(&rollout).filter(|_| !accept_failures));
+        if self.needs_approval() {
+            let action = wave.map_or("resume".to_owned(), |wave| format!("approve wave {wave} of"));
+            self.approve_rollout(&format!("{action} rollout {:?}", rollout.name), &rollout).await?;
+        }
+        request["accept_failures"] = json!(accept_failures);
+        request["wave"] = json!(wave.unwrap_or(0));
+        let answer = self.client.call(ROLLOUTS, "Resume", request).await?;
+        self.report_rollout(answer, None).await
     }
 
     async fn start_rollout(

@@ -127,6 +127,11 @@ fn failures(rollout: &pb::Rollout) -> String {
     format!("{failed} failed: {} --status failed", command_line(rollout, "devices"))
 }
 
+/// The wave that waits for approval, if any.
+pub(super) fn awaited_wave(rollout: &pb::Rollout) -> Option<u32> {
+    (rollout.reason == "approval").then_some(rollout.wave + 1)
+}
+
 pub(super) fn wave_text(rollout: &pb::Rollout) -> String {
     format!("{} of {}", rollout.wave, rollout.waves.len())
 }
@@ -158,7 +163,8 @@ pub(super) fn unsuccessful_end(rollout: &pb::Rollout) -> Option<String> {
         ("running", _) => format!("rollout {name} is still running: {}", command("get")),
         ("paused", "failures") => format!("rollout {name} is paused because {failures}"),
         ("paused", reason) => {
-            format!("rollout {name} is paused ({reason}); to continue: {}", command("resume"))
+            let wave = awaited_wave(rollout).map(|wave| format!(" --wave {wave}")).unwrap_or_default();
+            format!("rollout {name} is paused ({reason}); to continue: {}{wave}", command("resume"))
         }
         (state, _) => format!("rollout {name} finished with state {state}"),
     })

@@ -66,7 +66,7 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
 
-/// Selects records. All conditions must hold, and an empty string matches every record.
+/// Selects records. All conditions must hold, and an empty string matches every record. Texts ignore ASCII case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditQuery {
     /// The inclusive start time, in nanoseconds since 1970.
@@ -75,7 +75,7 @@ pub struct AuditQuery {
     pub until_ns: Option<u64>,
     /// Matches a token's ID or name, or a person's subject or email address.
     pub subject_id: String,
-    /// Matches a resource's ID or name.
+    /// Matches a resource's ID or name, or the name of a member, such as `hook` in `plant/hook`.
     pub resource_id: String,
     pub request_id: String,
     /// Matches a substring of the event type, ignoring case.
@@ -105,21 +105,27 @@ impl AuditLog {
     pub fn read(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
         let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
         let part = wanted.into_iter().find(|text| !text.is_empty());
-        let part = part.map(|text| serde_json::Value::from(text.as_str()).to_string()).unwrap_or_default();
+        let quoted = part.map(|text| serde_json::Value::from(text.to_ascii_lowercase()).to_string());
+        // Without its opening quotation mark, because the name of a member follows that of its registry.
+        let part = quoted.as_deref().map(|text| &text[1..]);
         let event_type = query.event_type.to_ascii_lowercase();
         let has_type = |text: &str| event_type.is_empty() || text.to_ascii_lowercase().contains(&event_type);
         let is_in_time =
             |at_ns: &u64| *at_ns >= query.since_ns && query.until_ns.is_none_or(|until| *at_ns < until);
-        let fits = |wanted: &String, texts: &[&String]| wanted.is_empty() || texts.contains(&wanted);
+        let fits = |wanted: &str, texts: &[&str]| {
+            wanted.is_empty() || texts.iter().any(|text| text.eq_ignore_ascii_case(wanted))
+        };
         let parse = |line: &str| {
             // Searching a line takes far less time than parsing it.
-            let may_fit =
-                line.contains(&part) && (!query.only_failed || line.contains(CODE_KEY)) && has_type(line);
+            let may_fit = (!query.only_failed || line.contains(CODE_KEY))
+                && part.is_none_or(|part| line.to_ascii_lowercase().contains(part))
+                && has_type(line);
             let record: AuditRecord = may_fit.then(|| serde_json::from_str(line).ok())??;
-            let caller =
+            let caller: [&str; 4] =
                 [&record.subject_id, &record.subject_name, &record.person_subject, &record.person_email];
+            let member = record.resource_name.split_once('/').map_or("", |(_, member)| member);
             let is_wanted = fits(&query.subject_id, &caller)
-                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name])
+                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name, member])
                 && fits(&query.request_id, &[&record.request_id])
                 && (!query.only_failed || record.code != 0)
                 && has_type(&record.event_type);
@@ -163,6 +169,21 @@ mod tests {
         assert_eq!(found(&AuditQuery { resource_id: "r1".to_owned(), ..of_one }), all[..1]);
         assert_eq!(found(&AuditQuery { since_ns: 2, until_ns: Some(4), ..query.clone() }), all[1..3]);
         assert_eq!(found(&AuditQuery { limit: 1, ..query }), all[3..]);
+    }
+
+    /// A search needed the exact case, and the name of an output's registry.
+    #[test]
+    fn names_match_in_any_case_and_without_their_registry() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = AuditLog::open(directory.path()).unwrap();
+        for (at_ns, name) in [(1, "Plant/Hook"), (2, "hook"), (3, "plant/webhook")] {
+            log.write(AuditRecord { at_ns, resource_name: name.to_owned(), ..AuditRecord::default() });
+        }
+        let times = |name: &str| -> Vec<u64> {
+            let query = AuditQuery { limit: 9, resource_id: name.to_owned(), ..AuditQuery::default() };
+            log.read(&query).unwrap().iter().map(|record| record.at_ns).collect()
+        };
+        assert_eq!((times("HOOK"), times("plant/hook"), times("ook")), (vec![1, 2], vec![1], vec![]));
     }
 
     #[test]

@@ -73,6 +73,8 @@ impl Feature {
     pub const STRICTNESS_DECISIONS: Self = Self::since(FORMAT_11, "upgrades of stored CAs");
     /// Bridges that remove the `$` of a `receive` filter on the remote side.
     pub const BUILT_IN_RECEIVE: Self = Self::since(FORMAT_11, "bridges with built-in topics in receive");
+    /// An approval that the log applies only to the wave that it names.
+    pub const WAVE_APPROVALS: Self = Self::since(FORMAT_11, "approvals of a named wave");
 }
 
 impl Feature {

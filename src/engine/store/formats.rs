@@ -11,6 +11,7 @@ use crate::domain::catalog::{
     Change, Command, IdentityChange, MailboxChange, MailboxStep, ProvisioningChange, UpdateBroker,
     UpdateRegistry,
 };
+use crate::domain::rollout::change::RolloutAction;
 use crate::domain::token::Role;
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
@@ -19,7 +20,7 @@ const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
 const CHECKS: &[fn(&Command) -> Option<Feature>] =
-    &[of_apply, of_calls, of_operator_role, of_settings, of_strictness];
+    &[of_apply, of_approval, of_calls, of_operator_role, of_settings, of_strictness];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -121,4 +122,10 @@ fn of_operator_role(command: &Command) -> Option<Feature> {
         _ => false,
     };
     has_operator.then_some(Feature::OPERATOR_ROLE)
+}
+
+/// The previous release cannot decode the action.
+fn of_approval(command: &Command) -> Option<Feature> {
+    let Command::ChangeRollout(change) = command else { return None };
+    matches!(change.action, RolloutAction::Approve { .. }).then_some(Feature::WAVE_APPROVALS)
 }

@@ -36,7 +36,7 @@ TABLE = """
 rookery.admin.v1.AccessService viewer: GetCaller GetServerAuthority ListFolders ListResources
 rookery.admin.v1.AuditService denied: List
 rookery.admin.v1.BackupService denied: Create
-rookery.admin.v1.ClusterService viewer: GetFleet GetStatus ListMembers WatchEvents
+rookery.admin.v1.ClusterService viewer: GetFleet GetRebalancePlan GetStatus ListMembers WatchEvents
     denied: PromoteMember RemoveMember SetLease TransferLeadership
 rookery.admin.v1.ConnectionLogService viewer: List
 rookery.admin.v1.GroupService viewer: Get List

@@ -66,7 +66,7 @@ rookery.admin.v1.AuditService
 rookery.admin.v1.BackupService
   -: Create
 rookery.admin.v1.ClusterService
-  -: GetFleet GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
+  -: GetFleet GetRebalancePlan GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
 rookery.admin.v1.ConnectionLogService
   vREA: List
 rookery.admin.v1.GroupService

@@ -246,6 +246,7 @@ impl DeviceListing {
                 silent_after_s: self.catalog.silence_threshold_s(device),
                 r#type: device.device_type.to_string(),
                 description: device.description.to_string(),
+                topic_aliases: convert::attributes::topic_aliases_to_pb(&device.topic_aliases),
             }
         };
         devices.into_iter().map(summary).collect()

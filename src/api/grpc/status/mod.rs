@@ -17,10 +17,12 @@ pub(super) mod scan;
 mod warnings;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
+use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::verify::certificate;
 
@@ -182,7 +184,11 @@ impl StatusService for StatusApi {
         clients.truncate(limit);
         // This verifies signatures, so keep it off the runtime threads, which also renew leases.
         let reading = tokio::task::spawn_blocking(move || {
-            clients.into_iter().map(|it| with_details(with_id(it, &catalog, language), &catalog)).collect()
+            let registries = catalog.all_registries().map(|it| &it.attributes.folder_id);
+            let folders =
+                registries.chain(catalog.all_brokers().map(|it| &it.attributes.folder_id)).collect();
+            let complete = |client| with_details(with_id(client, &catalog, language), &folders, &catalog);
+            clients.into_iter().map(complete).map(|it| with_named_device(it, &catalog)).collect()
         });
         let clients = reading.await.map_err(|_| Status::internal("the certificates could not be read"))?;
         Ok(Response::new(pb::ListRefusedClientsResponse { clients, silent_nodes }))
@@ -209,13 +215,37 @@ fn with_id(mut client: pb::RefusedClient, catalog: &Catalog, language: Language)
     client
 }
 
-/// Adds the details of the client's certificate, and the registry whose CA signed it.
-fn with_details(client: pb::RefusedClient, catalog: &Catalog) -> pb::RefusedClient {
+/// Adds the device that an unidentified client is named after.
+fn with_named_device(mut client: pb::RefusedClient, catalog: &Catalog) -> pb::RefusedClient {
+    let named = |name: &str| catalog.device(names::id_of_name(catalog, name).unwrap_or(name));
+    if client.entity_id.is_empty()
+        && let Some(device) = named(&client.login).or_else(|| named(&client.common_name))
+    {
+        client.named_device_id = device.id.to_string();
+    }
+    client
+}
+
+/// Adds the details of the client's certificate, the registry whose CA signed it, and its removal from one of `folders`.
+fn with_details(
+    client: pb::RefusedClient,
+    folders: &BTreeSet<&FolderId>,
+    catalog: &Catalog,
+) -> pb::RefusedClient {
     let Ok((parsed, _)) = certificate::parse_pem(&client.certificate) else { return client };
     let Some(facts) = CertificateFacts::of_der(&parsed.der) else { return client };
     let signer = signer(catalog, &facts, &parsed.der).ok();
     let name = signer.and_then(|(_, authority)| authority.naming.device_name(&facts.fields).ok());
+    let is_registered = catalog.by_certificate(&parsed.sha256).is_some();
+    let removals = folders.iter().filter_map(|folder| catalog.last_removal_of(folder, &parsed.sha256));
+    let removal = removals.max_by_key(|(operation, _)| operation.created_at).filter(|_| !is_registered);
+    let removed_from = removal.map(|(operation, removal)| match removal.name.as_str() {
+        "" => operation.metadata.entity_id().to_owned(),
+        name => name.to_owned(),
+    });
     pb::RefusedClient {
+        removed_time: removal.map(|(operation, _)| convert::timestamp(operation.created_at)),
+        removed_from: removed_from.unwrap_or_default(),
         registry_id: signer.map(|(id, _)| id.to_string()).unwrap_or_default(),
         device_name: name.unwrap_or_default().into(),
         common_name: facts.common_name.clone().unwrap_or_default(),

@@ -164,6 +164,11 @@ pub enum Rejection {
         "rollout {name:?} has exceeded failures_max ({failed} failed): to continue, resume with --accept-failures"
     )]
     FailuresNotAccepted { name: SmolStr, failed: u64 },
+    /// An approval names a wave that is not the next one, or needs no approval now. Waves are counted from 1.
+    #[error(
+        "rollout {name:?} does not wait for the approval of wave {wave}: it is {state} in wave {current}"
+    )]
+    WaveNotAwaited { name: SmolStr, wave: u32, current: u32, state: &'static str },
     /// The registry has a CA of this name.
     #[error("the registry already has a CA named {name:?}")]
     AuthorityNameTaken { name: SmolStr },

@@ -28,6 +28,10 @@ pub enum RolloutAction {
     Resume {
         accept_failures: bool,
     },
+    /// Opens this wave, from 0, if the rollout waits for its approval. Needs format 11.
+    Approve {
+        wave: u8,
+    },
     Cancel,
     /// The leader's decisions about the rollout with this ID. From the time of expiry, ends the rollout instead.
     Steps {
@@ -92,7 +96,10 @@ impl RolloutChange {
             RolloutAction::Steps { steps, .. } => {
                 steps.iter().any(|step| matches!(step, RolloutStep::Start(..)))
             }
-            RolloutAction::Pause | RolloutAction::Resume { .. } | RolloutAction::Cancel => false,
+            RolloutAction::Pause
+            | RolloutAction::Resume { .. }
+            | RolloutAction::Approve { .. }
+            | RolloutAction::Cancel => false,
         }
     }
 }

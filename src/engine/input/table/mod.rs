@@ -20,6 +20,9 @@ use std::borrow::Cow;
 pub use self::header::{Field, NoHeader, TableColumn, TableOptions};
 use self::header::{Repetition, TableHeader};
 
+/// The cell of a label with an empty value, because an empty cell means no label. A spreadsheet shows it as empty.
+const EMPTY_LABEL: &str = "=\"\"";
+
 /// A 1-based line number and a message about that line.
 pub type LineMessage = (usize, String);
 
@@ -101,6 +104,7 @@ impl<'a> DeviceTable<'a> {
         row.cells.iter().flat_map(|(column, cell)| {
             self.columns[*column].fields.iter().map(|field| match field {
                 Field::Password => (field, &**cell),
+                Field::Label(_) if cell.trim() == EMPTY_LABEL => (field, ""),
                 _ => (field, spreadsheet::without_formula(cell.trim())),
             })
         })

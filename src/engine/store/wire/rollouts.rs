@@ -244,6 +244,7 @@ pub(super) fn rollout_change_to_wire(change: &RolloutChange) -> pb::RolloutChang
             RolloutAction::Create(rollout) => Action::Create(rollout_to_wire(rollout)),
             RolloutAction::Pause => Action::Pause(true),
             RolloutAction::Resume { accept_failures } => Action::Resume(*accept_failures),
+            RolloutAction::Approve { wave } => Action::Approve((*wave).into()),
             RolloutAction::Cancel => Action::Cancel(true),
             RolloutAction::Steps { id, steps } => {
                 Action::Steps(Steps { id: *id, steps: steps.iter().map(step_to_wire).collect() })
@@ -261,6 +262,9 @@ pub(super) fn rollout_change_from_wire(change: pb::RolloutChange) -> Result<Roll
             Action::Create(rollout) => RolloutAction::Create(Box::new(rollout_from_wire(rollout)?)),
             Action::Pause(_) => RolloutAction::Pause,
             Action::Resume(accept_failures) => RolloutAction::Resume { accept_failures },
+            Action::Approve(wave) => RolloutAction::Approve {
+                wave: u8::try_from(wave).map_err(|_| WireError::Malformed { field: "approved wave" })?,
+            },
             Action::Cancel(_) => RolloutAction::Cancel,
             Action::Steps(Steps { id, steps }) => RolloutAction::Steps {
                 id,

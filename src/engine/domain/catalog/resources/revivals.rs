@@ -8,7 +8,7 @@ use super::removal_index::{certificate_key, owner_keys};
 use super::removals::hash_digest;
 use crate::domain::catalog::entity::{Owner, Registry, Resource};
 use crate::domain::catalog::state::Catalog;
-use crate::domain::credential::Fingerprint;
+use crate::domain::credential::{CertificateDigest, Fingerprint};
 use crate::domain::id::{BrokerId, DeviceId, FolderId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
@@ -100,6 +100,15 @@ impl Catalog {
             found.revived.extend(at.map(|at| (Revived::Password(password.id.clone()), at)));
         }
         found
+    }
+
+    /// The operation that last removed a certificate in a folder, alone or with its owner.
+    pub fn last_removal_of(
+        &self,
+        folder: &FolderId,
+        digest: &CertificateDigest,
+    ) -> Option<(&Operation, &Removal)> {
+        self.operations.removals.find(certificate_key(folder, digest)).next()
     }
 
     /// Whether a fleet file made this removal, and nobody has explicitly deleted the device since. The earlier

@@ -88,6 +88,11 @@ impl Catalog {
                 receivers = self.apply_rollout_steps(&mut rollout, position, at, steps, events);
             }
             RolloutAction::Cancel if state == RolloutState::Canceled => {}
+            RolloutAction::Approve { wave } => {
+                if rollout.check_approval(wave)? {
+                    resume(&mut rollout, false)?;
+                }
+            }
             _ if state.is_finished() || state == RolloutState::Canceling => {
                 return Err(Rejection::RolloutFinished { name, state: state.as_str() });
             }
@@ -241,6 +246,25 @@ impl Catalog {
         }
         self.put_rollout(&Arc::new(rollout));
         Ok(())
+    }
+}
+
+impl Rollout {
+    /// Whether approving `wave`, from 0, opens that wave. `false` if it is open already, as after a repeated request.
+    ///
+    /// # Errors
+    /// [`Rejection`] if the rollout does not wait for the approval of this wave.
+    pub fn check_approval(&self, wave: u8) -> Result<bool, Rejection> {
+        match wave.checked_sub(self.wave) {
+            None | Some(0) => Ok(false),
+            Some(1) if self.state == RolloutState::PausedForApproval => Ok(true),
+            Some(_) => Err(Rejection::WaveNotAwaited {
+                name: self.name.clone(),
+                wave: u32::from(wave) + 1,
+                current: u32::from(self.wave) + 1,
+                state: self.state.as_str(),
+            }),
+        }
     }
 }
 

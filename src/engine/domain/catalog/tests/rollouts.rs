@@ -156,6 +156,22 @@ fn only_resuming_a_pause_for_approval_opens_the_next_wave() {
     assert_eq!(fixture.act("a", resume()).unwrap().wave, 1);
 }
 
+/// A double click approved two waves, because the first had finished before the second request arrived.
+#[test]
+fn a_repeated_approval_does_not_open_the_next_wave() {
+    let mut fixture = Fixture::with_rollout(patch_spec("1 pause 2 pause 100%"));
+    let approve = |wave| RolloutAction::Approve { wave };
+    fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
+    assert!(matches!(fixture.act("a", approve(1)), Err(Rejection::WaveNotAwaited { wave: 2, .. })));
+    fixture.steps([RolloutStep::Advance { wave: 0 }]);
+    assert!(matches!(fixture.act("a", approve(2)), Err(Rejection::WaveNotAwaited { current: 1, .. })));
+    assert_eq!(fixture.act("a", approve(1)).unwrap().wave, 1);
+    fixture.steps([patch("e1"), finish("e1", RolloutStatus::Succeeded), RolloutStep::Advance { wave: 1 }]);
+    let repeated = fixture.act("a", approve(1)).unwrap();
+    assert_eq!((repeated.wave, repeated.state), (1, RolloutState::PausedForApproval));
+    assert_eq!(fixture.act("a", approve(2)).unwrap().wave, 2);
+}
+
 #[test]
 fn canceling_freezes_the_records_and_cancels_commands() {
     let mut fixture = Fixture::with_rollout(command_spec("100%"));
