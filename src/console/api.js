@@ -1,14 +1,17 @@
 // Calls of the REST API. The token travels in a header and is kept for this tab only.
 
 import { t } from './i18n.js';
+import { withoutPatterns } from './patterns.js';
 import { untilReleased } from './press.js';
 
 const KEY = 'rookery.token';
 const GRPC_CODE_MAX = 16;
+// The pauses before a repeatable change is sent again, if it got no response.
+const REPEAT_AFTER_MS = [500, 2000];
 
 /**
- * Tells `refused` when the token is no longer good, `answered` when Rookery itself has responded, and `stale` when
- * `staleSince` begins or ends.
+ * Tells `refused` when the token is no longer good, `answered` when Rookery itself has responded, `stale` when
+ * `staleSince` begins or ends, and `unknown` when a change may or may not have been made.
  */
 export const events = new EventTarget();
 
@@ -39,16 +42,17 @@ export function useToken(value) {
  */
 export class ApiError extends Error {
   constructor(status, answer) {
-    super(answer?.message || t('error.status', { status: String(status) }));
+    super(withoutPatterns(answer?.message ?? '') || t('error.status', { status: String(status) }));
     this.status = status;
     const violations = (answer?.details ?? []).flatMap((detail) => detail.fieldViolations ?? []);
-    this.fields = violations.map(({ field, description, reason }) => ({ field: camel(field), description, reason }));
+    this.fields = violations.map((it) => ({ field: camel(it.field), description: withoutPatterns(it.description) }));
     this.code = answer?.code;
     this.reason = answer?.details?.find((detail) => detail.reason)?.reason;
   }
 }
 
-const camel = (name) => name.replace(/_([a-z])/g, (_, letter) => letter.toUpperCase());
+// The quoted keys of maps stay as they are.
+const camel = (name) => name.replace(/"[^"]*"|_([a-z])/g, (key, letter) => letter?.toUpperCase() ?? key);
 
 function address(path, query = {}) {
   const given = Object.entries(query)
@@ -61,11 +65,12 @@ function address(path, query = {}) {
 
 /** One call, which is not repeated after a new sign-in. */
 export async function request(verb, path, options = {}) {
-  const { query, body, signal, bearer = token, resourceId, deviceType, hasGeneratedPassword } = options;
+  const { query, body, signal, bearer = token, resourceId, deviceType, hasGeneratedPassword, idempotencyKey } = options;
   const headers = { authorization: `Bearer ${bearer}`, 'extended-names': 'true' };
   if (resourceId) headers['resource-id'] = resourceId;
   if (deviceType && deviceType !== 'device') headers['device-type'] = deviceType;
   if (hasGeneratedPassword) headers['generated-password'] = 'true';
+  if (idempotencyKey) headers['idempotency-key'] = idempotencyKey;
   // Old answers are better than none, and the page says that they are old.
   const allowsStale = verb === 'GET' && Boolean(staleSince);
   if (allowsStale) headers['allow-stale'] = 'true';
@@ -152,15 +157,63 @@ export async function callerOf(bearer) {
 }
 
 /**
- * Changes something. The published services answer with a finished operation, of which only the result matters.
- * @param {{resourceId?: string, hasGeneratedPassword?: boolean}} [options] set `hasGeneratedPassword` only for a
- *   password from `newPassword`, because the server then stores a fast hash
+ * A POST that changes nothing, such as a test or a dry run.
+ * @param {string} path
+ * @param {object | string} body
  */
-export async function change(verb, path, body, query, options) {
-  const answer = await (await authorised(verb, path, { body, query, ...options })).json();
-  if (answer.error && answer.done) throw new ApiError(400, answer.error);
-  return answer.done ? (answer.response ?? {}) : answer;
+export const trial = async (path, body) => JSON.parse(await exchange('POST', path, { body }));
+
+/**
+ * The idempotency keys of the repeatable changes that have not succeeded yet, by their requests. They last until the
+ * user goes to another page, so that submitting the same again cannot do it twice.
+ * @type {Map<string, string>}
+ */
+const idempotencyKeys = new Map();
+addEventListener('hashchange', () => idempotencyKeys.clear());
+
+/**
+ * Makes every change. If nobody can tell whether it was made, the error has `isUnknown`, and the page reloads its data.
+ * @param {string} verb
+ * @param {string} path
+ * @param {object | string} [body]
+ * @param {object} [query]
+ * @param {{isRepeatable?: boolean, resourceId?: string, deviceType?: string, hasGeneratedPassword?: boolean}} [options]
+ *   Set `isRepeatable` only if the method honours an idempotency key. Set `hasGeneratedPassword` only for a password
+ *   from `newPassword`, because the server then stores a fast hash.
+ */
+export async function change(verb, path, body, query, { isRepeatable = false, ...headers } = {}) {
+  const identity = JSON.stringify([verb, path, body, query, headers]);
+  if (isRepeatable && !idempotencyKeys.has(identity))
+    idempotencyKeys.set(identity, crypto.getRandomValues(new Uint32Array(4)).join('-'));
+  const options = { body, query, ...headers, idempotencyKey: idempotencyKeys.get(identity) };
+  for (let attempt = 0; ; attempt += 1) {
+    try {
+      const answer = JSON.parse(await exchange(verb, path, options));
+      idempotencyKeys.delete(identity);
+      // What was deleted may be created anew, and the old key would only return the old result.
+      if (verb === 'DELETE') idempotencyKeys.clear();
+      // The published services answer with a finished operation, of which only the result matters.
+      if (answer.error && answer.done) throw new ApiError(400, answer.error);
+      return answer.done ? (answer.response ?? {}) : answer;
+    } catch (error) {
+      // The rejection of a repeat says nothing about the attempt before it, unless the request itself is at fault.
+      const isRejected = error.status >= 400 && error.status < 499 && !(attempt && [401, 429].includes(error.status));
+      if (isRejected) throw error;
+      if (!isRepeatable || error.status !== 0 || attempt === REPEAT_AFTER_MS.length) {
+        events.dispatchEvent(new Event('unknown'));
+        throw Object.assign(error, { isUnknown: true, isRepeatable });
+      }
+      await new Promise((resolve) => setTimeout(resolve, REPEAT_AFTER_MS[attempt]));
+    }
+  }
 }
+
+/**
+ * A POST that is safe to repeat, because its method honours an idempotency key.
+ * @type {(path: string, body: object | string, headers?: object) => Promise<any>}
+ */
+export const changeOnce = (path, body, headers) =>
+  change('POST', path, body, undefined, { ...headers, isRepeatable: true });
 
 /** The lines of a stream, each parsed, as they come. */
 export async function* follow(path, query, signal) {

@@ -5,7 +5,7 @@
 // `router` (addresses), `parts/` (what pages share), `pages/` (one for each entry of the navigation).
 
 import { events, keptToken } from './api.js';
-import { caller, signIn } from './caller.js';
+import { caller, callerIdentity, signIn } from './caller.js';
 import { setPageError } from './freshness.js';
 import { t } from './i18n.js';
 import { KINDS, pathOf } from './kinds.js';
@@ -82,13 +82,27 @@ async function enter() {
   if (keptToken()) {
     try {
       await signIn(keptToken());
-      shell.hidden = false;
       return;
     } catch (error) {
       reason = error.status === 401 ? t('sign_in.stale') : error.message;
     }
   }
   await askForToken(shell, reason);
+}
+
+/** The page and its dialogs stay only if the same person returns with the same roles. */
+async function enterAgain() {
+  const before = callerIdentity();
+  await askForToken(shell, t(caller.isLogin ? 'sso.ended' : 'sign_in.ended'));
+  if (callerIdentity() === before) {
+    showCaller();
+    shell.hidden = false;
+    return;
+  }
+  // Only a reload also drops what the modules have cached. Nothing may show while it is under way.
+  document.body.replaceChildren();
+  document.body.hidden = true;
+  location.reload();
 }
 
 /** `/` goes to the search of the page, or to the search box. */
@@ -103,11 +117,10 @@ function searchByKey(event) {
 
 useTheme();
 await enter();
+shell.hidden = false;
 connectTabs();
 addEventListener('unhandledrejection', ({ reason }) => reason?.name === 'AbortError' || setPageError(reason?.message));
 const { main, showCaller } = frame(shell);
-events.addEventListener('refused', () =>
-  askForToken(shell, t(caller.isLogin ? 'sso.ended' : 'sign_in.ended')).then(showCaller),
-);
+events.addEventListener('refused', enterAgain);
 document.addEventListener('keydown', searchByKey);
 await start(PAGES, main);

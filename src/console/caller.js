@@ -32,6 +32,12 @@ export async function signIn(secret) {
   useToken(secret);
 }
 
+/** Equal for two tokens only if they belong to the same person and have the same roles. */
+export function callerIdentity() {
+  const { id, name, person, role, additionalRoles, grants } = caller;
+  return JSON.stringify([name || id, person?.issuer, person?.subject, role, additionalRoles, grants]);
+}
+
 let page;
 
 /**

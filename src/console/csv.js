@@ -5,11 +5,13 @@ const FORMULA = /^'*[=+\-@\t\r]/;
 
 /**
  * With the mark by which Excel knows UTF-8. What would be a formula gets an apostrophe, and so stays text.
- * @param {string[][]} rows
+ * @param {(string | null)[][]} rows `null` is an empty value that an import must tell from a missing one
  */
 export function writeTable(rows) {
-  /** @param {string} text */
+  /** @param {string | null} text */
   const cell = (text) => {
+    // The formula for an empty text, in the quotes of CSV.
+    if (text === null) return '"="""""';
     const safe = FORMULA.test(text) ? `'${text}` : text;
     return /[",;\t\r\n]|^\s|\s$/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe;
   };

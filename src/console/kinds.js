@@ -1,7 +1,7 @@
 // Registries, devices and brokers: where the API has them, and what they have in common.
 
 import { get, getAll } from './api.js';
-import { caller, seesSeveralFolders, setFolderCount, setPageSpaces } from './caller.js';
+import { caller, setFolderCount, setPageSpaces } from './caller.js';
 import { setPageError } from './freshness.js';
 import { link } from './router.js';
 
@@ -30,9 +30,10 @@ let firstFolder;
 /**
  * The folders that the caller may read.
  * @param {AbortSignal} [signal]
+ * @param {boolean} [withSpaces]
  */
-async function readFolders(signal) {
-  const { folders } = await get('/rookery/v1/folders', {}, signal);
+export async function readFolders(signal, withSpaces) {
+  const { folders } = await get('/rookery/v1/folders', { withSpaces }, signal);
   firstFolder = (folders.find(({ id }) => id === DEFAULT_FOLDER) ?? folders[0])?.id;
   setFolderCount(folders.length);
   return folders;
@@ -44,35 +45,45 @@ async function readFolders(signal) {
  */
 export const countFolders = (signal) => readFolders(signal).catch(() => undefined);
 
+const byNameAndFolder = (a, b) => nameOf(a).localeCompare(nameOf(b)) || a.folderId.localeCompare(b.folderId);
+
+/**
+ * The registries and brokers of all folders by name, in one request.
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<{kind: string, id: string, name: string, folderId: string}[]>}
+ */
+export async function allSpaces(signal) {
+  const folders = await readFolders(signal, true);
+  return folders.flatMap(({ id, spaces: all }) => all.map((it) => ({ ...it, folderId: id }))).sort(byNameAndFolder);
+}
+
 /** All registries, or all brokers, by name. */
-export async function spaces(kind, signal) {
+export const spaces = async (kind, signal) => (await allSpaces(signal)).filter((space) => space.kind === kind);
+
+/** As `spaces`, with all attributes. This takes a request for each folder. */
+export async function spacesInFull(kind, signal) {
   const { path, list } = KINDS[kind];
   const pending = (await readFolders(signal)).filter((folder) => folder[list] > 0);
   const ofFolder = ({ id }) => getAll(path, list, { folderId: id }, signal);
   let all = [];
   while (pending.length) all = all.concat(...(await Promise.all(pending.splice(0, FOLDERS_AT_ONCE).map(ofFolder))));
-  return all.sort((a, b) => nameOf(a).localeCompare(nameOf(b)) || a.folderId.localeCompare(b.folderId));
+  return all.sort(byNameAndFolder);
 }
 
 /**
  * Declares the folders of all registries and broker namespaces, for a page whose responses do not name folders.
  * @param {AbortSignal} signal the page's signal
- * @returns {Promise<any[]>} the registries, if they were needed and could be read
+ * @returns {Promise<any[]>} all of them, if they could be read
  */
 export async function loadSpaceFolders(signal) {
-  // A global role is the same in every folder, so the folders matter only if pages must name them.
-  if (!caller.grants.length) {
-    await countFolders(signal);
-    if (!seesSeveralFolders) return [];
-  }
-  // If a request fails, a role in any folder counts, so the page hides no control that the server would allow.
+  // If the request fails, a role in any folder counts, so the page hides no control that the server would allow.
   const failed = (error) => {
     if (!signal.aborted) setPageError(error.message);
     return [];
   };
-  const lists = await Promise.all(['registry', 'broker'].map((kind) => spaces(kind, signal).catch(failed)));
-  setPageSpaces(lists.flat(), signal);
-  return lists[0];
+  const all = await allSpaces(signal).catch(failed);
+  setPageSpaces(all, signal);
+  return all;
 }
 
 /** The folder in which something new is made, unless somebody says another. */

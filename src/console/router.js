@@ -26,9 +26,40 @@ export function note(path, query) {
   history.replaceState(history.state, '', link(path, query));
 }
 
+/** A typed address may have a `%` that escapes nothing. */
+function decoded(segment) {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment;
+  }
+}
+
+/** @type {Set<{question: string}>} */
+const leaveWarnings = new Set();
+
+/**
+ * Asks before the user leaves the page, until the returned function is called.
+ * @param {string} question
+ */
+export function warnBeforeLeaving(question) {
+  const warning = { question };
+  leaveWarnings.add(warning);
+  return () => leaveWarnings.delete(warning);
+}
+
+/** @param {HashChangeEvent} event */
+function navigate(event) {
+  const [warning] = leaveWarnings;
+  if (!warning || confirm(warning.question)) return show();
+  // The page stays, so nobody else may hear that the user has left it.
+  event.stopImmediatePropagation();
+  return history.pushState(null, '', event.oldURL);
+}
+
 function here() {
   const [path, query] = location.hash.replace(/^#\/?/, '').split('?');
-  return { segments: path.split('/').filter(Boolean).map(decodeURIComponent), query: new URLSearchParams(query) };
+  return { segments: path.split('/').filter(Boolean).map(decoded), query: new URLSearchParams(query) };
 }
 
 let pages;
@@ -66,7 +97,8 @@ function showWaiting() {
  */
 export function start(table, element) {
   [pages, main] = [table, element];
-  addEventListener('hashchange', show);
+  addEventListener('hashchange', navigate, { capture: true });
+  addEventListener('beforeunload', (event) => leaveWarnings.size > 0 && main.isConnected && event.preventDefault());
   addEventListener('retry', show);
   freshness.addEventListener('outdated', showWaiting);
   history.scrollRestoration = 'manual';

@@ -8,19 +8,20 @@ import { field, form, mistake } from './parts/form.js';
 import { languageSwitch, themeSwitch } from './parts/shell.js';
 import { providerButtons } from './sso.js';
 
-/** Asks for a token until the server takes one. `text` says why, if somebody was signed in before. */
+/** Hides the shell, and asks for a token until the server takes one. `text` says why, if somebody was signed in. */
 export function askForToken(shell, text) {
   return new Promise((resolve) => {
     const dialog = make('dialog.sign-in', { 'aria-labelledby': 'sign-in' });
     const accept = async ({ token }) => {
       if (!token.trim()) throw mistake('token', t('sign_in.missing'));
+      // The browser would report other characters in a header as a network failure.
+      if (/[^ -~]/.test(token.trim())) throw mistake('token', t('sign_in.refused'));
       try {
         await signIn(token.trim());
       } catch (error) {
         throw error.status === 401 ? mistake('token', t('sign_in.refused')) : error;
       }
       dialog.remove();
-      shell.hidden = false;
       resolve();
     };
     // Password managers keep a password under a name.

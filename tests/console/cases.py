@@ -71,6 +71,8 @@ def first_message():
         browser.says("pump-1 has sent its first message.")
         browser.press("Open device")
         browser.heading("pump-1")
+        # The command published an event, so the page said "No stored state".
+        browser.wait(lambda: "21.5" in browser.visible(".values")[0].text, "the first value")
         browser.press("Overview")
         browser.heading("No device is online")
         browser.open("audit")
@@ -120,7 +122,7 @@ def revoked_token():
         browser.write("Access token", secret)
         browser.press("Sign in")
         browser.says("This token is not valid")
-        browser.write("Access token", PLAN["token"])
+        browser.write("Access token", new_token("EDITOR")[1])
         browser.press("Sign in")
         assert browser.named("input", "Description").get_attribute("value") == "behind the boiler"
         browser.press("Save")
@@ -238,7 +240,7 @@ def refused_client():
     registry, _ = fleet("refused")
     with tempfile.TemporaryDirectory() as folder:
         certificate, key = f"{folder}/device.pem", f"{folder}/device.key"
-        kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=localhost"]
+        kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=esp-7712"]
         subprocess.run(["openssl", "req", "-x509", *kind, "-keyout", key, "-out", certificate], check=True)
         server = [
             "-h",
@@ -252,7 +254,7 @@ def refused_client():
             "--key",
             key,
         ]
-        publish = ["mosquitto_pub", *server, "-i", "esp-7712", "-q", "1", "-t", "$me/device/events", "-m", "21.5"]
+        publish = ["mosquitto_pub", *server, "-i", "auto-5C1E", "-q", "1", "-t", "$me/device/events", "-m", "21.5"]
         assert subprocess.run(publish, check=False).returncode != 0
         with Browser(PLAN["url"]) as browser:
             browser.sign_in(PLAN["token"])
@@ -319,7 +321,7 @@ def edits_and_commands():
         call("PATCH", path, {"updateMask": "labels.role", "labels": {"role": "retired"}})
         browser.write("Name", "a pump")
         browser.press("Save")
-        browser.says("This value contains invalid characters.")
+        browser.says("can have only Latin letters, digits and . _ : @ -")
         browser.write("Name", "pump.1")
         browser.visible(".pair input")[1].send_keys("-RC")
         browser.press("Save")
@@ -381,9 +383,10 @@ def contractor():
         browser.press("Create device")
         browser.says("Waiting for the first message from pump-1")
         browser.press("Or send it from here")
-        browser.says("pump-1 has sent its first message.")
+        browser.says("the first message for pump-1")
         browser.press("Open device")
         browser.heading("pump-1")
+        browser.says("21.5")
         browser.press("Overview")
         browser.heading("No device is online")
         for place in ("devices", "registries"):

@@ -193,15 +193,15 @@ def many_devices():
         browser.press("Import")
         (folder / "wrong.csv").write_text('name,description\npump-1,"two\nlines"\na pump,\npump-1,\n')
         browser.named("input", "CSV file").send_keys(str(folder / "wrong.csv"))
-        browser.says("Line 4: name must match")
+        browser.says("Line 4: name can have only Latin letters")
         browser.says("Line 5: the device on line 2 has the same name")
         table = 'Name;Description;label.role\r\npump-1;"=1+1; ""зал""";pump\r\npump-2;@SUM(A1);pump\r\nmeter-1;;\r\n'
         (folder / "right.csv").write_text(table, encoding="utf-16", newline="")
         browser.named("input", "CSV file").send_keys(str(folder / "right.csv"))
-        browser.says("3 devices are in the file.")
+        browser.says("2 new devices are in the file.")
+        browser.says("Line 4: the registry already has this device")
         submit(browser, "Create devices")
-        browser.says("Done: 2. Failed: 1.")
-        browser.says("Line 4: meter-1")
+        browser.says("Done: 2.")
         submit(browser, "Download the passwords")
         read = lambda name: list(csv.DictReader(downloaded(browser, folder / name).open(encoding="utf-8-sig")))
         made, _ = read("passwords.csv")
@@ -254,7 +254,8 @@ def many_devices():
         browser.write("Resource", "pump-2")
         browser.write("Action", "create device" + Keys.ENTER)
         browser.wait(lambda: len(rows(browser)) == 1, "one record")
-        assert rows(browser, "td")[2:5] == ["create device", "pump-2", "OK"], rows(browser)
+        pump = call("GET", "/rookery/v1/devices?search=pump-2")["devices"][0]["id"]
+        assert rows(browser, "td")[2:5] == ["create device", f"pump-2 {pump}", "OK"], rows(browser)
 
 
 def charts_and_trees():
@@ -500,7 +501,7 @@ def folders_and_usernames():
         key = (folder / "scale.key").read_text()
         (folder / "keys.csv").write_text(f'name,description\nscale,"{key}"\n', encoding="utf-16")
         browser.named("input", "CSV file").send_keys(str(folder / "keys.csv"))
-        browser.says("1 device is in the file.")
+        browser.says("1 new device is in the file.")
         assert rows(browser, "dialog tbody tr") == ["scale generated"], "the private key was uploaded"
         (folder / "stock.csv").write_text(table)
         browser.named("input", "CSV file").send_keys(str(folder / "stock.csv"))

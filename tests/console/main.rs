@@ -78,6 +78,21 @@ fn axe_finds_nothing_in_either_theme() {
 }
 
 #[test]
+fn the_console_tells_the_truth_and_does_each_thing_once() {
+    run_standalone("truth.py", "scenes");
+}
+
+#[test]
+fn axe_finds_nothing_in_dialogs_and_errors() {
+    run_standalone("truth.py", "accessibility");
+}
+
+#[test]
+fn a_rollout_and_a_live_view_survive_the_loss_of_a_node() {
+    run_standalone("truth.py", "node_loss");
+}
+
+#[test]
 fn an_open_page_stays_current_or_says_why_not() {
     run_standalone("open_tabs.py", "stays_current");
 }

@@ -37,8 +37,8 @@ def cluster_and_folders(stage):
         city.node.run("device", "create", "pump", "--id", "copied-pump", "--registry-id", "copy")
         visit(browser, "devices?search=pump")
         same(folders(browser), ["default", "staging"])
-        # With hundreds of folders, listing each twice delayed the page.
-        same(browser.script("return requests.filter(({ url }) => String(url).includes('folderId=staging')).length"), 1)
+        # With hundreds of folders, listing each delayed the page.
+        same(browser.script("return requests.filter(({ url }) => String(url).includes('folderId=staging')).length"), 0)
         browser.press("New rollout")
         dialog_says(browser, "city (default)", "city (staging)")
         visit(browser, "devices?search=pump")
@@ -115,8 +115,20 @@ def rebalance(stage):
         visit(browser, "cluster")
         browser.press("Rebalance")
         dialog_says(browser, "6 on n1")
+        # A dialog that had stayed open disconnected clients that no longer needed to move.
+        for client in clients[:3]:
+            client.leave()
+        until(lambda: len(nodes[0].json("session", "list")) == 6, "three clients have left")
         browser.press("Rebalance")
-        until(lambda: len(nodes[0].json("session", "list")) == len(clients) - 6, "six clients are disconnected")
+        browser.says("4 clients will be disconnected")
+        until(lambda: len(nodes[0].json("session", "list")) == 2, "four clients are disconnected")
+
+        for node in nodes[1:]:
+            node.run("node", "drain")
+        browser.says("1 of 3 nodes are serving.")
+        assert "can tolerate" not in text_of(browser, "main")
+        browser.press("Drain")
+        dialog_says(browser, "This is the last node that serves clients")
 
 
 if __name__ == "__main__":

@@ -115,7 +115,7 @@ def from_search_to_done():
         browser.press("Resume")
         submit(browser, "Accept failures and resume")
         closed(browser)
-        browser.press("Approve next wave")
+        browser.press("Approve wave 3")
         waves_are(browser, "Wave 1 · 1 device Failed: 1", "Wave 2 · 1 device Succeeded: 1", f"{last} Succeeded: 2")
         browser.wait(lambda: not browser.visible(".head button"), "end of the rollout")
         browser.named("select", "Status", lambda status: Select(status).select_by_visible_text("Succeeded"))

@@ -10,6 +10,7 @@ from raw_client import RawClient
 from stage import case_stage, same, until
 
 HERE = Path(__file__).parent
+AXE = HERE / "node_modules/axe-core/axe.min.js"
 SILENT = "The server is not responding"
 GOOD_NEWS = ["is healthy", "can tolerate", "Online ·", "has been online", "are online"]
 
@@ -103,29 +104,30 @@ def large_fleet(stage):
         browser.heading("Cluster")
 
 
+def violations(browser, what):
+    """What axe-core finds on the screen, in both themes."""
+    run = """axe.run().then(({ violations }) => arguments[0](
+        violations.map(({ id, nodes }) => [id, nodes[0].html, nodes[0].failureSummary])))"""
+    for theme in ("light", "dark"):
+        browser.script("document.documentElement.dataset.theme = arguments[0]", theme)
+        # A page that has just loaded fades in.
+        browser.script("document.querySelector('main').getAnimations().forEach((it) => it.finish())")
+        yield from ((what, theme, *it) for it in browser.driver.execute_async_script(run))
+
+
 def accessibility(stage):
     """axe-core finds nothing on any page, in either theme."""
     city, found = City(stage, 5), []
     city.node.run("registry", "create", "city", "--folder-id", "staging")
-    run = """axe.run().then(({ violations }) => arguments[0](
-        violations.map(({ id, nodes }) => [id, nodes[0].html, nodes[0].failureSummary])))"""
     with city.console() as browser:
-
-        def check(what):
-            for theme in ("light", "dark"):
-                browser.script("document.documentElement.dataset.theme = arguments[0]", theme)
-                # A page that has just loaded fades in.
-                browser.script("document.querySelector('main').getAnimations().forEach((it) => it.finish())")
-                found.extend((what, theme, *it) for it in browser.driver.execute_async_script(run))
-
-        browser.script((HERE / "node_modules/axe-core/axe.min.js").read_text(encoding="utf-8"))
+        browser.script(AXE.read_text(encoding="utf-8"))
         for place in city.pages(browser):
             visit(browser, place)
-            check(place)
+            found.extend(violations(browser, place))
         visit(browser, "")
         with city.node.paused():
             browser.says(SILENT)
-            check("the banner")
+            found.extend(violations(browser, "the banner"))
     assert not found, "\n".join(map(str, found))
 
 

@@ -2,13 +2,14 @@
 
 import { change, getAll } from '../api.js';
 import { caller } from '../caller.js';
-import { fill, make } from '../dom.js';
+import { fill, freshId, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
+import { readFolders } from '../kinds.js';
 import { ending } from '../parts/certificate_facts.js';
 import { secret } from '../parts/credentials.js';
 import { ask, openDialog } from '../parts/dialog.js';
-import { choice, field, form } from '../parts/form.js';
+import { choice, field, form, mistake } from '../parts/form.js';
 import { live } from '../parts/poll.js';
 import { table } from '../parts/table.js';
 
@@ -17,9 +18,12 @@ const DAY_S = 86400;
 const LIFETIMES_DAYS = [1, 7, 30, 90, 365];
 const ROLES = ['VIEWER', 'READER', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
 
+const listTokens = (signal) => getAll('/rookery/v1/tokens', 'tokens', {}, signal);
+const revokeToken = (id) => change('DELETE', `/rookery/v1/tokens/${encodeURIComponent(id)}`);
+
 export async function access({ signal }) {
   const place = make('div');
-  const load = () => getAll('/rookery/v1/tokens', 'tokens', {}, signal);
+  const load = () => listTokens(signal);
   const changed = () => read();
   const read = await live(EVERY_S, signal, load, (tokens) => fill(place, tokenTable(tokens, changed)));
   return make(
@@ -65,7 +69,7 @@ function tokenTable(tokens, changed) {
       text: t(id === caller.id ? 'token.revoke_own' : 'token.revoke_text'),
       action: t('token.revoke'),
       act: async () => {
-        await change('DELETE', `/rookery/v1/tokens/${encodeURIComponent(id)}`);
+        await revokeToken(id);
         await changed();
       },
     });
@@ -101,7 +105,44 @@ function tokenTable(tokens, changed) {
   );
 }
 
-function create(changed) {
+/**
+ * Creates a token. If the response is lost, the token may exist with a secret that nobody knows. That is checked at
+ * once and before the next attempt, and the user is asked to revoke it.
+ */
+function tokenCreator(changed) {
+  let unanswered;
+  const findLost = async () => {
+    const { name, known } = unanswered;
+    const lost = (await listTokens()).find((each) => !known.has(each.id) && !each.isLogin && each.name === name);
+    if (!lost) return false;
+    const act = () => revokeToken(lost.id).then(changed);
+    known.add(lost.id);
+    const text = t('token.lost_text', { name: name || lost.id, id: lost.id });
+    ask({ title: t('token.lost_title'), text, action: t('token.revoke'), act });
+    return true;
+  };
+  return async (request) => {
+    if (unanswered && (await findLost())) return undefined;
+    const known = new Set((await listTokens()).map(({ id }) => id));
+    return change('POST', '/rookery/v1/tokens', request).catch(async (error) => {
+      if (error.isUnknown) unanswered = { name: request.name, known };
+      if (error.isUnknown && (await findLost().catch(() => false))) return undefined;
+      throw error;
+    });
+  };
+}
+
+async function create(changed) {
+  const folders = (await readFolders()).map(({ id }) => id);
+  const offered = make('datalist', { id: freshId() }, folders.map((value) => make('option', { value })));
+  const createToken = tokenCreator(changed);
+  let confirmedFolder;
+  // A token for a folder that does not exist yet is valid, but more often it is a typing error.
+  const checkFolder = (folderId) => {
+    if (!folderId || folders.includes(folderId) || folderId === confirmedFolder) return;
+    confirmedFolder = folderId;
+    throw mistake('folderId', t('token.unknown_folder', { name: folderId }));
+  };
   openDialog(t('new_token'), (close) => {
     const place = make('div');
     return fill(
@@ -110,13 +151,12 @@ function create(changed) {
         {
           action: t('create'),
           cancel: close,
-          act: async ({ name, role, folderId, expiresInS }) => {
+          act: async ({ name, role, expiresInS, ...rest }) => {
+            const folderId = rest.folderId.trim();
+            checkFolder(folderId);
             const allowed = folderId ? { grants: [{ folderId, role }] } : { role };
-            const made = await change('POST', '/rookery/v1/tokens', {
-              name,
-              expiresInS: Number(expiresInS),
-              ...allowed,
-            });
+            const made = await createToken({ name: name.trim(), expiresInS: Number(expiresInS), ...allowed });
+            if (!made) return;
             fill(
               place,
               secret(null, made.secret, t('token')),
@@ -143,7 +183,8 @@ function create(changed) {
             0,
           ),
         }),
-        field({ label: t('token.folder'), name: 'folderId', hint: t('token.folder_hint') }),
+        field({ label: t('token.folder'), name: 'folderId', hint: t('token.folder_hint'), list: offered.id }),
+        offered,
       ),
     );
   });

@@ -1,10 +1,11 @@
 // Who has changed what. The records of one call, such as those of `rookery apply`, are one row.
 
 import { get } from '../api.js';
+import { folderText } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when, zone } from '../format.js';
 import { t } from '../i18n.js';
-import { KINDS, pageOf } from '../kinds.js';
+import { KINDS, countFolders, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { field, form } from '../parts/form.js';
 import { silent } from '../parts/log.js';
@@ -24,6 +25,7 @@ import { link, note } from '../router.js';
  * @property {{issuer: string, subject: string, email: string}} [person]
  * @property {string} resourceId
  * @property {string} resourceName
+ * @property {string} folderId
  * @property {string} requestId
  * @property {string} address
  * @property {string} error
@@ -90,6 +92,7 @@ export async function audit({ query, signal, kept }) {
     make('label.check', looks, t('audit.looks')),
   );
   filters.classList.add('filters');
+  await countFolders(signal);
   await show(kept.trail ?? [START]);
   return make(
     'section',
@@ -115,7 +118,7 @@ async function* readPage(wanted, { token, skip }, signal) {
   const [since, until] = [wanted.since, wanted.until].map((time) =>
     Date.parse(time) ? new Date(time).toISOString() : '',
   );
-  const filters = { ...wanted, looks: '', since, until, eventType: eventTypeOf(wanted.eventType) };
+  const filters = { ...wanted, looks: '', since, until, eventType: wanted.eventType.trim().split(' ')[0] };
   const hidesLooks = !wanted.looks && !wanted.eventType && !wanted.requestId;
   /** @type {Map<unknown, Call>} */
   const calls = new Map();
@@ -128,6 +131,7 @@ async function* readPage(wanted, { token, skip }, signal) {
     let last;
     for (const [at, record] of answer.records.entries()) {
       if (at < skip || (hidesLooks && !record.code && LOOK.test(record.eventType))) continue;
+      if (!isDeed(record.eventType, wanted.eventType)) continue;
       const key = record.requestId && !wanted.requestId ? `${record.subjectId} ${record.requestId}` : record;
       if (!calls.has(key) && calls.size === ROWS) return found({ token, skip: at });
       if (!calls.has(key)) calls.set(key, { first: [], deeds: new Map(), count: 0, failed: 0 });
@@ -156,14 +160,21 @@ const deed = (eventType) =>
     .replace(/(?<=[a-z])[A-Z]/g, ' $&')
     .toLowerCase();
 
-// Their records are named `NounService.Verb`.
-const SERVICES = /^(\w+) (token|command|twin|rollout|authority|issuer|authenticator|output|session|queue|node|message)$/;
-
 /**
- * The way back: people search by the words that they see.
+ * People search by the words that they see. The server knows only the event type, so it filters by the first word.
+ * @param {string} eventType
  * @param {string} words
  */
-const eventTypeOf = (words) => words.trim().toLowerCase().replace(SERVICES, '$2service.$1').replaceAll(' ', '');
+function isDeed(eventType, words) {
+  const wanted = words.trim().toLowerCase().replace(/\s+/g, ' ');
+  return deed(eventType).includes(wanted) || eventType.toLowerCase().includes(wanted);
+}
+
+/**
+ * The second line of a cell, which tells apart what has the same name.
+ * @param {unknown[]} parts
+ */
+const remark = (...parts) => parts.some(Boolean) && make('p.hint', parts.filter(Boolean).join(' · '));
 
 /**
  * What a record is about; with a link if there is a page for it.
@@ -182,7 +193,8 @@ function resource({ eventType, resourceId, resourceName }) {
 function subjectCell({ first: [{ subjectName, subjectId, person }] }) {
   const identity = person && [person.issuer, person.subject, person.email].filter((it) => it && it !== subjectName);
   const name = subjectName || subjectId || t('audit.unknown');
-  return make('span', name, identity && make('span.soft', ` (${identity.join(', ')})`));
+  const signedInAs = identity && make('span.soft', ` (${identity.join(', ')})`);
+  return make('div', name, signedInAs, remark(subjectName && subjectId));
 }
 
 /** @param {Call} call */
@@ -192,7 +204,9 @@ const actionCell = ({ deeds, count }) =>
 /** @param {Call} call */
 function resourceCell(call) {
   const { first, count } = call;
-  if (count === 1) return first[0].resourceId && resource(first[0]);
+  const [{ resourceId, resourceName, folderId }] = first;
+  const scope = remark(resourceName && resourceName !== resourceId && resourceId, folderText(folderId));
+  if (count === 1) return (resourceId || scope) && make('div', resourceId && resource(first[0]), scope);
   const all = link('audit', { requestId: first[0].requestId });
   return make(
     'details',
@@ -208,8 +222,8 @@ function resourceCell(call) {
 /** @param {Call} call */
 function resultCell({ first: [{ error, leftOut }], count, failed }) {
   if (!failed) return t('audit.succeeded');
-  const omitted = leftOut > 0 && make('span.soft', ` ${t('audit.left_out', { n: leftOut })}`);
-  return make('span.failed', count > 1 ? t('batch.failed', { n: failed }) : error, omitted);
+  const omitted = leftOut > 0 && remark(t('audit.left_out', { n: leftOut }));
+  return make('div', make('span.failed', count > 1 ? t('batch.failed', { n: failed }) : error), omitted);
 }
 
 /** @returns {{title: string, kind?: string, cell: (call: Call) => unknown}[]} */

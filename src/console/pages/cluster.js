@@ -90,7 +90,8 @@ function sentence(status) {
   if (isOutdated) return make('p.lead', t('fresh.unknown'));
   const serving = status.nodes.filter(isServing).length;
   if (status.nodes.length === 1 && serving) return make('p.lead', t('cluster.single'));
-  const mayLose = spare(status);
+  // A drained node still votes, but takes no clients.
+  const mayLose = Math.min(spare(status), serving - 1);
   return make(
     'p.lead',
     t('cluster.serving', { serving, n: status.nodes.length }),
@@ -102,7 +103,7 @@ function card(node, { leader, nodes }) {
   const { name, state, role } = node;
   const isDrained = state === 'draining';
   const answers = state !== 'unreachable';
-  const turn = () => (isDrained ? undrain(node) : drain(node));
+  const turn = () => (isDrained ? undrain(node) : drain(node, nodes));
   return make(
     'article.card',
     { 'aria-label': name },
@@ -135,10 +136,12 @@ function card(node, { leader, nodes }) {
 
 const pathOf = ({ name }, verb) => `/rookery/v1/nodes/${encodeURIComponent(name)}:${verb}`;
 
-const drain = (node) =>
+const hasSuccessor = (node, nodes) => nodes.some((other) => other !== node && isServing(other));
+
+const drain = (node, nodes) =>
   ask({
     title: t('cluster.drain_title', { node: node.name }),
-    text: t('cluster.drain_text', { n: node.sessions }),
+    text: t(hasSuccessor(node, nodes) ? 'cluster.drain_text' : 'cluster.drain_last', { n: node.sessions }),
     action: t('cluster.drain'),
     act: () => change('POST', pathOf(node, 'drain'), {}),
   });

@@ -4,9 +4,10 @@ import { get } from '../api.js';
 import { mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact, when } from '../format.js';
-import { isOutdated } from '../freshness.js';
+import { isOutdated, setPageError } from '../freshness.js';
 import { language, t } from '../i18n.js';
 import { countFolders, nameOf, pageOf, pathOf } from '../kinds.js';
+import { performing } from '../parts/action.js';
 import { advice } from '../parts/advice.js';
 import { commandsCard } from '../parts/commands.js';
 import { idText } from '../parts/copy.js';
@@ -20,14 +21,14 @@ import { segments } from '../parts/form.js';
 import { gatewayCard } from '../parts/gateway_links.js';
 import { lastValues } from '../parts/last_values.js';
 import { connectionLog, silent } from '../parts/log.js';
-import { failure, say, section } from '../parts/notice.js';
+import { errorText, failure, say, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { waitingFor } from '../parts/queues.js';
 import { pathOfRights, rights, typeLabel } from '../parts/rights.js';
 import { deviceRollouts } from '../parts/rollouts.js';
-import { addRule, ruleText } from '../parts/rules.js';
+import { proposeRule, ruleText } from '../parts/rules.js';
 import { setAccess } from '../parts/selection.js';
 import { sessionsCard } from '../parts/session_rows.js';
 import { silentLabel } from '../parts/silent_label.js';
@@ -116,8 +117,8 @@ function accessSwitch(device) {
   let isDisabled = false;
   const act = () => setAccess(device.id, isDisabled ? 'enable' : 'disable').then(show);
   const question = { title: t('disable.title', { name: nameOf(device) }), text: t('device.disable_text') };
-  const onclick = () =>
-    isDisabled ? act().catch((error) => say(error.message)) : ask({ ...question, action: t('disable'), act });
+  const turn = () => (isDisabled ? act() : ask({ ...question, action: t('disable'), act }));
+  const onclick = performing(turn, (error) => setPageError(errorText(error)));
   const button = make('button.button', { onclick }, t('disable'));
   const set = (value) => {
     isDisabled = value;
@@ -181,17 +182,11 @@ function diagnosis(text) {
 
 function missingRule({ registryId, missingRule: rule }) {
   const trouble = make('div');
-  const add = async (event) => {
-    event.target.disabled = true;
-    try {
-      await addRule(registryId, rule);
-      say(t('device.rule_added'));
-      await show();
-    } catch (error) {
-      event.target.disabled = false;
-      fill(trouble, failure(error));
-    }
+  const added = () => {
+    say(t('device.rule_added'));
+    show();
   };
+  const add = performing(() => proposeRule(registryId, rule, added), trouble);
   return make(
     'div.missing',
     make('p.strong', t('device.missing_rule')),

@@ -6,7 +6,7 @@ import { fill, make } from '../dom.js';
 import { howLong, number } from '../format.js';
 import { freshness, isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
-import { loadSpaceFolders, nameOf, pageOf, spaces } from '../kinds.js';
+import { loadSpaceFolders, nameOf, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { copyButton } from '../parts/copy.js';
 import { allMatching, exportDevices } from '../parts/device_export.js';
@@ -51,11 +51,11 @@ export async function devices({ query, signal }) {
   const list = make('div');
   const count = make('p.soft', { role: 'status' });
   const view = new List(wanted, list, count, signal);
-  // Listing the registries takes a request for each folder.
-  const loaded = await loadSpaceFolders(signal);
-  const [registries] = await Promise.all([loaded.length ? loaded : spaces('registry', signal), view.read()]);
+  const registries = (await loadSpaceFolders(signal)).filter(({ kind }) => kind === 'registry');
+  await view.read();
   const editable = registries.filter(({ id }) => mayEdit(id));
   const preselected = () => (mayEdit(wanted.registryId) ? wanted.registryId : '');
+  const create = () => newDevice({ registryId: preselected(), created: view.refresh });
   poll(REFRESH_S, signal, () => view.update());
   freshness.addEventListener('outdated', () => view.redraw(), { signal });
   events.addEventListener('stale', () => view.update(), { signal });
@@ -97,9 +97,8 @@ export async function devices({ query, signal }) {
         editable.length > 0 &&
           make('button.button', { onclick: () => importDevices(editable, preselected(), view.refresh) }, t('import')),
         editable.length > 0 &&
-          make('button.button', { onclick: () => newRollout(editable, view.conditions()) }, t('rollout.new')),
-        mayEdit() &&
-          make('button.button.primary', { onclick: () => newDevice({ registryId: preselected() }) }, t('new_device')),
+          make('button.button', { onclick: () => newRollout(editable, view.rolloutScope()) }, t('rollout.new')),
+        mayEdit() && make('button.button.primary', { onclick: create }, t('new_device')),
       ),
     ),
     make(
@@ -241,6 +240,17 @@ class List {
     const common = { ...textSearch(search), presence, registryId };
     if (!silent) return { ...common, where };
     return { ...common, where: where ? `(${where}) && silent` : 'silent' };
+  }
+
+  /** The ticked devices if there are any, and otherwise the search. */
+  rolloutScope() {
+    const chosen = [...(this.selection?.chosen.values() ?? [])];
+    if (!chosen.length) return this.conditions();
+    const isOneRegistry = chosen.every(({ registryId }) => registryId === chosen[0].registryId);
+    // A whole large result is too long for one condition, and the search selects the same.
+    if (chosen.length > PAGE_SIZE && chosen.length === this.selection.total) return this.conditions();
+    const where = `device.id in ${JSON.stringify(chosen.map(({ id }) => id))}`;
+    return { registryId: isOneRegistry ? chosen[0].registryId : '', where };
   }
 
   all(progress) {

@@ -1,6 +1,6 @@
 // Issuers and authenticators: their settings, a test, and an editor.
 
-import { ApiError, change, get } from '../api.js';
+import { ApiError, change, get, trial } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
@@ -129,7 +129,7 @@ function test(kind, name) {
   /** @param {Record<string, string>} values */
   const act = async (values) => {
     fill(result, make('p.waiting', make('span.pulse'), t('editor.testing')));
-    const { checks } = await change('POST', `${pathOf(kind, name)}:test`, values, {}).finally(() => fill(result));
+    const { checks } = await trial(`${pathOf(kind, name)}:test`, values).finally(() => fill(result));
     fill(result, make('ul.rows', checks.map(checkRow)));
   };
   const hint = t(`identity.${kind}.test_hint`);

@@ -18,22 +18,20 @@ import { note } from '../router.js';
 const ALIASES_MAX = 1000;
 
 /**
- * Everything that a registry can read. `#` selects the custom topics, but also repeats messages under their aliases.
+ * Everything that a backend can read. `#` selects the custom topics, but also repeats messages under their aliases.
  * @param {string} registryId
  * @param {AbortSignal} signal
  */
 async function allTopics(registryId, signal) {
-  const [{ rules }, { aliases = [] }] = await Promise.all([
-    get(`/rookery/v1/registries/${encodeURIComponent(registryId)}/rules`, {}, signal),
-    get(pathOf('registry', registryId, ':listDeviceTopicAliases'), { pageSize: ALIASES_MAX }, signal),
-  ]).catch((error) => {
+  const path = pathOf('registry', registryId, ':listDeviceTopicAliases');
+  const { aliases = [] } = await get(path, { pageSize: ALIASES_MAX }, signal).catch((error) => {
     // The messages can still be shown, some of them twice.
     if (!signal.aborted) setPageError(error.message);
-    return [{}, {}];
+    return {};
   });
   return {
     filter: '$devices/#',
-    moreFilters: [`$registries/${registryId}/#`, ...(rules?.length === 0 ? [] : ['#'])],
+    moreFilters: [`$registries/${registryId}/#`, '#'],
     hiddenPrefixes: aliases.map(({ alias }) => alias),
   };
 }
@@ -57,7 +55,9 @@ export async function messages({ query, signal }) {
     note('messages', { space, filter, publisher, client });
     list.replaceChildren();
     const topics = filter || !isRegistry(space) ? { filter: filter || '#' } : await allTopics(space, both);
-    if (!both.aborted) fill(list, feed({ spaceId: space, ...topics, publisherId, clientId: client, signal: both }));
+    const hint = !filter && isRegistry(space) && make('p.hint', t('messages.backend_only'));
+    if (both.aborted) return;
+    fill(list, hint, feed({ spaceId: space, ...topics, publisherId, clientId: client, signal: both }));
   };
   const topic = make('input', {
     type: 'text',

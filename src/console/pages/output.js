@@ -7,15 +7,17 @@ import { bytes, exact, number, when } from '../format.js';
 import { freshness, isOutdated } from '../freshness.js';
 import { pieces, t } from '../i18n.js';
 import { loadSpaceFolders, pageOf, pageOfAny } from '../kinds.js';
+import { performing } from '../parts/action.js';
 import { idText } from '../parts/copy.js';
 import { deadLetters } from '../parts/dead_letters.js';
 import { ask } from '../parts/dialog.js';
 import { folderLine } from '../parts/folders.js';
 import { nameText, visibleTopic } from '../parts/names.js';
-import { failure } from '../parts/notice.js';
 import { outputKeys } from '../parts/output_keys.js';
 import { previewOutput, testOutput } from '../parts/output_trials.js';
-import { complaintText, oldestOf, outputPath, spaceOf, stateOf, unanswered } from '../parts/outputs.js';
+import {
+  complaintText, isComplete, oldestOf, outputPath, queueFigure, spaceOf, stateOf, unanswered,
+} from '../parts/outputs.js';
 import { keepingFocus, poll } from '../parts/poll.js';
 import { dropRows } from '../parts/queues.js';
 import { empty, facts } from '../parts/table.js';
@@ -63,14 +65,14 @@ export async function outputPage({ id, name, signal }) {
       now.complaints.map(complaintText).map((complaint) => make('p.warning', t('output.own_complaint', { complaint }))),
       unanswered([now]),
     ]);
-    showStatus([now, isOutdated], () => statusCard(now));
+    showStatus([now, isOutdated, staleSince], () => statusCard(now));
     showKeys(rest, () => [outputKeys(output), about(output)]);
     ignored.hidden = !now.ignoredNames?.length;
     showIgnored(now.ignoredNames, () => ignoredCard(now, id));
     unroutable.hidden = !now.unroutableRecords?.length;
     showUnroutable(now.unroutableRecords, () => unroutableCard(now));
     buttons?.update(now);
-    dead?.update(now.dead);
+    dead?.update(now.dead, isComplete(now));
     // At first, and if the output was deleted and is there again.
     if (body.contains(status)) return;
     fill(body, parts);
@@ -100,6 +102,8 @@ function whenChanged(place) {
 /** @param {Status} status */
 function statusCard(status) {
   const { waiting, waitingBytes, dropped, lastDroppedAt, problem } = status;
+  /** @param {number} count */
+  const figure = (count) => queueFigure(status, count);
   const last = lastDroppedAt && make('span.soft', ' · ', pieces('output.last_dropped', { time: when(lastDroppedAt) }));
   return make(
     'section.card',
@@ -107,17 +111,17 @@ function statusCard(status) {
     facts([
       [t('partitions.condition'), stateOf(status)],
       [t('output.problem'), problem],
-      [t('queue.accepted'), status.accepted === undefined ? undefined : number(status.accepted)],
-      [t('output.processed'), status.processed === undefined ? undefined : number(status.processed)],
-      [t('output.waiting'), [number(waiting), waiting > 0 && make('span.soft', ' · ', bytes(waitingBytes))]],
+      [t('queue.accepted'), status.accepted === undefined ? undefined : figure(status.accepted)],
+      [t('output.processed'), status.processed === undefined ? undefined : figure(status.processed)],
+      [t('output.waiting'), [figure(waiting), waiting > 0 && make('span.soft', ' · ', bytes(waitingBytes))]],
       [t('queue.oldest'), oldestOf(status)],
       [t('output.sent'), number(status.sent)],
       [t('output.skipped'), number(status.skipped)],
       [t('output.unroutable'), status.unroutable > 0 ? number(status.unroutable) : undefined],
       [t('output.ignored_rows'), status.ignoredRows > 0 ? number(status.ignoredRows) : undefined],
       [t('output.discarded'), status.discarded > 0 ? number(status.discarded) : undefined],
-      [t('dead'), number(status.dead)],
-      [t('queue.dropped'), [number(dropped), last]],
+      [t('dead'), figure(status.dead)],
+      [t('queue.dropped'), [figure(dropped), last]],
       ...dropRows('queue.dropped_for', status.drops),
       ...dropRows('output.dead_dropped_for', status.deadLetterDrops),
     ]),
@@ -177,14 +181,10 @@ function about(output) {
  */
 function actions(latest, refresh, outcome) {
   const path = outputPath(latest());
-  /** @type {(text: string, onclick: () => void) => HTMLElement} */
+  /** @type {(text: string, onclick: (event: MouseEvent) => void) => HTMLElement} */
   const button = (text, onclick) => make('button.button', { onclick }, text);
-  const toggle = button('', () => {
-    outcome.replaceChildren();
-    change('POST', `${path}:${latest().status.state === 'paused' ? 'resume' : 'pause'}`, {}, {})
-      .then(refresh)
-      .catch((error) => error.name !== 'AbortError' && fill(outcome, failure(error)));
-  });
+  const turn = () => change('POST', `${path}:${latest().status.state === 'paused' ? 'resume' : 'pause'}`, {}, {});
+  const toggle = button('', performing(() => turn().then(refresh), outcome));
   const act = async () => {
     const { messages } = await change('POST', `${path}:skip`, {}, {});
     fill(outcome, make('p.answer.good', t('output.skip_done', { n: messages })));

@@ -1,6 +1,6 @@
 // Creates or edits an output. The preview and the connection test use the settings in the form, before they are saved.
 
-import { ApiError, change, get } from '../api.js';
+import { ApiError, change, get, trial } from '../api.js';
 import { folderOf, mayEdit, setPageFolder, setPageSpaces } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
@@ -91,12 +91,12 @@ function editor(stored, identity, everything, signal) {
   const preview = async () => {
     fill(previewed);
     const request = { ...sample.read(), output: await settings.readForPreview() };
-    fill(previewed, previewResult(await change('POST', `${path()}:preview`, request, {})));
+    fill(previewed, previewResult(await trial(`${path()}:preview`, request)));
   };
   const test = async () => {
     const draft = await settings.read();
     fill(tested, make('p.waiting', make('span.pulse'), t('editor.testing')));
-    const { nodes } = await change('POST', `${path()}:testDraft`, draft, {}).finally(() => fill(tested));
+    const { nodes } = await trial(`${path()}:testDraft`, draft).finally(() => fill(tested));
     fill(tested, make('ul.rows', nodes.map(nodeRow)));
   };
 
@@ -111,7 +111,7 @@ function editor(stored, identity, everything, signal) {
   const act = () =>
     action().catch((error) => {
       if (error instanceof ApiError)
-        error.fields = Array.from(error.fields, (each) => settings.locate(each, error.message));
+        error.fields = error.fields.flatMap((/** @type {any} */ each) => settings.locate(each, error.message));
       throw error;
     });
 

@@ -3,12 +3,13 @@
 import { get, staleSince } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { number } from '../format.js';
 import { t } from '../i18n.js';
 import { loadSpaceFolders } from '../kinds.js';
 import { command } from '../parts/copy.js';
 import { folderNote } from '../parts/folders.js';
-import { OUTPUTS_PATH, oldestOf, outputLink, outputTroubles, spaceOf, stateOf, unanswered } from '../parts/outputs.js';
+import {
+  OUTPUTS_PATH, oldestOf, outputLink, outputTroubles, queueFigure, spaceOf, stateOf, unanswered,
+} from '../parts/outputs.js';
 import { live } from '../parts/poll.js';
 import { empty, table } from '../parts/table.js';
 import { link } from '../router.js';
@@ -99,9 +100,9 @@ function outputTable(found) {
     { title: t('name'), kind: 'main', cell: name },
     { title: t('output.target'), kind: 'wide', cell: (output) => twoLines(...targetOf(output)) },
     { title: t('partitions.condition'), kind: 'plain', cell: state },
-    { title: t('output.waiting'), kind: 'number', cell: ({ status }) => number(status.waiting) },
+    { title: t('output.waiting'), kind: 'number', cell: ({ status }) => queueFigure(status, status.waiting) },
     { title: t('queue.oldest'), kind: 'wide', cell: ({ status }) => make('span.whole', oldestOf(status)) },
-    { title: t('dead'), kind: 'number', cell: ({ status }) => number(status.dead) },
+    { title: t('dead'), kind: 'number', cell: ({ status }) => queueFigure(status, status.dead) },
   ];
   return make('div.outputs', table(t('nav.outputs'), columns, found));
 }

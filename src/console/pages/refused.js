@@ -1,13 +1,15 @@
 // Clients that were refused, and the short way to make devices of them.
 
-import { change, get } from '../api.js';
+import { changeOnce, get } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make, withCode } from '../dom.js';
 import { when } from '../format.js';
-import { language, t } from '../i18n.js';
-import { KINDS, loadSpaceFolders, pageOf } from '../kinds.js';
+import { language, pieces, t } from '../i18n.js';
+import { KINDS, loadSpaceFolders, pageOf, pathOf } from '../kinds.js';
 import { advice } from '../parts/advice.js';
 import { unblock } from '../parts/authorities.js';
+import { certificateFacts } from '../parts/certificate_facts.js';
+import { isIdMatch } from '../parts/device_lookup.js';
 import { ask } from '../parts/dialog.js';
 import { folderRemark } from '../parts/folders.js';
 import { newDevice } from '../parts/new_device.js';
@@ -68,9 +70,9 @@ export async function refused({ query, signal }) {
  * @param {string} filter
  */
 export function matches(each, filter) {
-  const text = SEARCHED.map((key) => each[key] ?? '').join(' ');
+  const texts = SEARCHED.map((key) => (each[key] ?? '').toLowerCase());
   const words = filter.toLowerCase().split(/\s+/);
-  return words.every((word) => text.toLowerCase().includes(word));
+  return words.every((word) => texts.some((text) => isIdMatch(text, word)));
 }
 
 /** @param {{entityType: string, entityId: string}} client */
@@ -80,6 +82,9 @@ function client(each) {
   const { at, attempts, login, clientId, address, fingerprint, problem, remedy, node, code, details, commonName } =
     each;
   const deviceId = each.entityType === 'device' ? each.entityId : undefined;
+  const { removedTime } = each;
+  // The usual remedy for an unknown certificate is to register it.
+  const hasRemedy = remedy && !(removedTime && code === 'refused-unknown-certificate');
   const about = [
     code && [t('refused.code'), code],
     commonName && [t('refused.common_name'), commonName],
@@ -98,7 +103,8 @@ function client(each) {
       'div',
       each.entityType && make('p.strong', make('a', { href: entityPage(each) }, each.entityName || each.entityId)),
       make('p.strong.sentence-case', withCode(problem)),
-      remedy && make('p', advice(remedy, { deviceId, registryId: each.registryId })),
+      removedTime && make('p', pieces('refused.removed', { name: each.removedFrom, time: when(removedTime) })),
+      hasRemedy && make('p', advice(remedy, { deviceId, registryId: each.registryId })),
       make('p.soft', t('refused.attempts', { n: attempts }), ' · ', when(at), folderRemark(each.registryId)),
       make(
         'dl.inline',
@@ -107,7 +113,7 @@ function client(each) {
         ),
       ),
     ),
-    mayEdit() && action(each),
+    action(each),
   );
 }
 
@@ -124,32 +130,56 @@ const REMEDIES = {
     text: t('refused.list_text'),
     action: t('refused.list'),
     act: async () => {
-      await change('POST', KINDS.device.path, { registryId, name });
-      setTimeout(() => say(t('unblock.done', { name })));
+      await changeOnce(KINDS.device.path, { registryId, name });
+      say(t('refused.listed', { name }));
     },
   }),
 };
 
-/** An operator has revoked these clients, which may be stolen, so admitting them is marked as dangerous. */
-const REVOKED = ['refused-blocked', 'refused-credential-removed'];
+/** The device may have a new certificate, which only an operator can tell from an impostor's. */
+const UNKNOWN_CERTIFICATE = ['refused-unknown-certificate', 'refused-name-taken', 'refused-other-machine'];
 
-/** What helps most: a known login needs another password, anybody else has to become a device. */
+function addCertificate({ certificate, fingerprint, details, address, commonName, entityName, login }, deviceId) {
+  const name = entityName || commonName || login || deviceId;
+  const more = [
+    [t('refused.fingerprint'), make('code', fingerprint)],
+    [t('address'), address],
+  ];
+  ask({
+    title: t('refused.add_title', { name }),
+    text: t('refused.add_text', { name }),
+    details: certificateFacts(details, more),
+    action: t('refused.add'),
+    act: async () => {
+      await changeOnce(pathOf('device', deviceId, '/certificates'), { certificateData: certificate });
+      say(t('refused.listed', { name }));
+    },
+  });
+}
+
+/** What helps most: a known identity needs the right credential, and anybody else has to become a device. */
 function action(each) {
   const { entityId, certificate, fingerprint, login, clientId, code, commonName, deviceName, registryId } = each;
-  const isRevoked = REVOKED.includes(code);
+  const button = (text, onclick) =>
+    mayEdit(registryId) && make('button.button', { onclick, 'data-key': fingerprint || login }, text);
   const byAuthority = registryId && deviceName && REMEDIES[code]?.(registryId, deviceName);
-  if (byAuthority) {
-    if (!mayEdit(registryId)) return null;
-    const onclick = () => ask({ ...byAuthority, danger: isRevoked });
-    return make('button.button', { onclick, 'data-key': fingerprint }, byAuthority.action);
+  if (byAuthority) return button(byAuthority.action, () => ask({ ...byAuthority, danger: code === 'refused-blocked' }));
+  // An operator has locked these certificates out, and they may be stolen. No button lets them back in.
+  const isLockedOut = each.removedTime || ['refused-credential-removed', 'refused-certificate-revoked'].includes(code);
+  const deviceId = each.entityType === 'device' ? entityId : each.namedDeviceId;
+  if (entityId || deviceId) {
+    const href = deviceId ? pageOf('device', deviceId) : each.entityType && entityPage(each);
+    const mayAdd = deviceId && certificate && !isLockedOut && UNKNOWN_CERTIFICATE.includes(code);
+    return make(
+      'div.actions',
+      href && make('a.button', { href }, t(entityId ? 'refused.open' : 'new_device.open')),
+      mayAdd && button(t('refused.add'), () => addCertificate(each, deviceId)),
+    );
   }
-  if (entityId) return each.entityType && make('a.button', { href: entityPage(each) }, t('refused.open'));
   // A device with a new local password would not help a client of an issuer or authenticator.
-  if (/^refused-(token|issuer|authenticator|identity)-/.test(code)) return null;
-  // Registering a certificate does not override its CA's revocation.
-  if (code === 'refused-certificate-revoked') return null;
+  if (isLockedOut || /^refused-(token|issuer|authenticator|identity)-/.test(code)) return null;
   if (!certificate && !login) return null;
-  const name = [login, clientId, commonName].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
-  const adopt = () => newDevice({ certificate, name, username: name === login ? login : '' });
-  return make('button.button', { onclick: adopt, 'data-key': fingerprint || login }, t('refused.adopt'));
+  const name = [login, deviceName, commonName, clientId].find((text) => /^[\w-]{1,50}$/.test(text)) ?? '';
+  const username = name === login ? login : '';
+  return button(t('refused.adopt'), () => newDevice({ registryId, certificate, name, username }));
 }

@@ -7,6 +7,7 @@ import { exact, number, when } from '../format.js';
 import { knows, t } from '../i18n.js';
 import { parse, written } from '../json.js';
 import { countFolders, nameOf, pageOf, pathOf } from '../kinds.js';
+import { performing } from '../parts/action.js';
 import { ask } from '../parts/dialog.js';
 import { folderLine } from '../parts/folders.js';
 import { choice } from '../parts/form.js';
@@ -19,8 +20,10 @@ import {
   countList,
   needsAttention,
   obstacles,
+  rolloutNames,
   rolloutPath,
   stateLabel,
+  sum,
   term,
   waveList,
 } from '../parts/rollouts.js';
@@ -43,8 +46,21 @@ const EVERY_S = 2;
 const PAGE_SIZE = 25;
 const NAME_CHARACTERS_MAX = 63;
 
-/** @param {Rollout['counts']} counts */
-const hasChanged = ({ started, watching, succeeded, failed }) => started + watching + succeeded + failed > 0;
+/**
+ * Skipped devices count, because a device that was disabled after its start keeps the change.
+ * @param {Rollout['counts']} counts
+ */
+const hasChanged = (counts) => sum(counts) > counts.pending;
+
+/**
+ * The search for the devices with a status in a rollout, or with any status.
+ * @param {string} name
+ * @param {string} status
+ */
+function statusCondition(name, status) {
+  const test = status === 'skipped' ? 'in ["skipped", "removed"]' : status ? `== "${status}"` : '!= ""';
+  return `rollout(${JSON.stringify(name)}) ${test}`;
+}
 
 /**
  * Returns a function that redraws `place` only if its data has changed, which preserves focus and selected text.
@@ -100,7 +116,7 @@ function devicesCard(registryId, name, signal, kept) {
     const { devices, nextPageToken } = await get(`${rolloutPath(registryId, name)}/devices`, query, signal);
     if (mine !== reads) return;
     fill(trouble);
-    const where = `rollout(${JSON.stringify(name)}) ${status ? `== "${status}"` : '!= ""'}`;
+    const where = statusCondition(name, status);
     draw([devices, nextPageToken, trail, status], () => [
       devices.length ? table(t('nav.devices'), COLUMNS, devices) : make('p.soft', t('rollout.no_devices')),
       pager(trail, nextPageToken, turn),
@@ -155,9 +171,9 @@ function settingsCard({ spec, createdTime, expiresTime, finishedTime }, registry
  * @param {(verb: string, body?: object) => Promise<void>} control
  * @param {HTMLElement} trouble
  */
-function buttons({ name, state, reason, failuresExceeded }, control, trouble) {
-  /** @type {(verb: string, body?: object) => () => void} */
-  const direct = (verb, body) => () => control(verb, body).catch((error) => fill(trouble, failure(error)));
+function buttons({ name, state, reason, wave, failuresExceeded }, control, trouble) {
+  /** @type {(verb: string, body?: object) => (event: MouseEvent) => void} */
+  const direct = (verb, body) => performing(() => control(verb, body), trouble);
   const acceptFailures = () =>
     ask({
       title: t('rollout.accept_title', { name }),
@@ -172,8 +188,9 @@ function buttons({ name, state, reason, failuresExceeded }, control, trouble) {
       action: t('rollout.cancel'),
       act: () => control('cancel'),
     });
-  const resume = t(reason === 'approval' ? 'rollout.approve' : 'output.resume');
-  const onclick = failuresExceeded ? acceptFailures : direct('resume', {});
+  const isApproval = reason === 'approval';
+  const resume = isApproval ? t('rollout.approve', { n: wave + 1 }) : t('output.resume');
+  const onclick = failuresExceeded ? acceptFailures : direct('resume', isApproval ? { wave: wave + 1 } : {});
   return [
     state === 'running' && make('button.button', { onclick: direct('pause') }, t('output.pause')),
     state === 'paused' && make('button.button', { onclick }, resume),
@@ -182,36 +199,56 @@ function buttons({ name, state, reason, failuresExceeded }, control, trouble) {
 }
 
 /**
- * The buttons that prepare a retry of the failed devices, and a rollback of all changed devices.
+ * Such as `firmware-retry`, and then `firmware-retry-2`.
+ * @param {string} name
+ * @param {string} kind
+ * @param {string[]} taken
+ */
+function freeName(name, kind, taken) {
+  for (let count = 1; ; count += 1) {
+    const suffix = count > 1 ? `-${kind}-${count}` : `-${kind}`;
+    const proposed = name.slice(0, NAME_CHARACTERS_MAX - suffix.length) + suffix;
+    if (!taken.includes(proposed)) return proposed;
+  }
+}
+
+/**
+ * The buttons that prepare a rollout for the failed devices or the unstarted ones, or a rollback of the changed ones.
  * @param {Rollout} rollout
  * @param {{id: string, name: string}} registry
  * @param {unknown} patch with the digits that were sent
  */
-function recoveryCard({ name, spec, counts, archived }, registry, patch) {
-  const status = `rollout(${JSON.stringify(name)})`;
-  /** @type {(suffix: string, where: string, preset: import('../parts/rollout_form.js').Preset) => void} */
-  const open = (suffix, where, preset) => {
-    const values = { ...preset.values, name: name.slice(0, NAME_CHARACTERS_MAX - suffix.length) + suffix };
+function recoveryCard({ name, state, spec, counts, archived }, registry, patch) {
+  const [status, trouble] = [`rollout(${JSON.stringify(name)})`, make('div')];
+  /** @type {(kind: string, where: string, preset: import('../parts/rollout_form.js').Preset) => Promise<void>} */
+  const open = async (kind, where, preset) => {
+    const values = { ...preset.values, name: freeName(name, kind, await rolloutNames(registry.id)) };
     newRollout([registry], { registryId: registry.id, where }, { ...preset, values });
   };
   const { command, part, immediate } = spec;
-  const retry = () => {
+  /** @type {(kind: string, where: string) => Promise<void>} */
+  const repeat = (kind, where) => {
     const keys = ['doneWhen', 'failedWhen', 'timeout', 'watch', 'failuresMax', 'parallel', 'expires'];
     const settings = Object.fromEntries(keys.map((key) => [key, String(spec[key])]));
     const content = command
       ? { payload: command.payload, subtopic: command.subtopic, reply: command.reply }
       : { config: written(patch, '  '), part, immediate };
     const values = { ...settings, ...content, waves: spec.waves.join(', ') };
-    open('-retry', `${status} == "failed"`, { values, command });
+    return open(kind, where, { values, command });
   };
+  const retry = () => repeat('retry', `${status} == "failed"`);
+  const proceed = () => repeat('rest', `${spec.where && `(${spec.where}) && `}${status} == ""`);
   const rollBack = () =>
-    open('-rollback', `!(${status} in ["", "skipped"])`, {
+    open('rollback', `!(${status} in ["", "skipped"])`, {
       values: { part, immediate: true },
       hint: t('rollout.roll_back_text'),
     });
+  /** @type {(act: () => Promise<void>, text: string) => HTMLElement} */
+  const button = (act, text) => make('button.button', { onclick: performing(act, trouble) }, text);
   const offered = [
-    counts.failed > 0 && make('button.button', { onclick: retry }, t('rollout.retry')),
-    !command && hasChanged(counts) && make('button.button', { onclick: rollBack }, t('rollout.roll_back')),
+    counts.failed > 0 && button(retry, t('rollout.retry')),
+    ['canceled', 'expired'].includes(state) && !spec.bulk && button(proceed, t('rollout.proceed')),
+    !command && hasChanged(counts) && button(rollBack, t('rollout.roll_back')),
   ];
   return (
     !archived &&
@@ -221,6 +258,7 @@ function recoveryCard({ name, spec, counts, archived }, registry, patch) {
       make('h2', t('rollout.recovery')),
       make('p.soft', t('rollout.recovery_text')),
       make('div.actions.start', offered),
+      trouble,
     )
   );
 }
@@ -232,7 +270,7 @@ function recoveryCard({ name, spec, counts, archived }, registry, patch) {
 const devicesWithStatus = (rollout) => (status) =>
   !rollout.archived &&
   STATUSES.includes(status) &&
-  link('devices', { registryId: rollout.registryId, where: `rollout(${JSON.stringify(rollout.name)}) == "${status}"` });
+  link('devices', { registryId: rollout.registryId, where: statusCondition(rollout.name, status) });
 
 /** @param {Rollout} rollout */
 const summary = (rollout) => [
@@ -264,7 +302,8 @@ export async function rolloutPage({ id, name, signal, kept }) {
     else await devices.read();
     if (mine !== reads) return;
     const { state, reason, counts, finishedTime } = rollout;
-    drawActions([state, reason, rollout.failuresExceeded], () => mayEdit() && buttons(rollout, control, trouble));
+    const controls = [state, reason, reason === 'approval' && rollout.wave, rollout.failuresExceeded];
+    drawActions(controls, () => mayEdit() && buttons(rollout, control, trouble));
     const { waitingFor, errors, overriddenBy, archived } = rollout;
     drawStatus([state, reason, counts, waitingFor, errors, overriddenBy, archived], () => summary(rollout));
     drawWaves([state, rollout.wave, rollout.waves, counts], () => [
@@ -272,7 +311,7 @@ export async function rolloutPage({ id, name, signal, kept }) {
       waveList(rollout, finishedTime ? undefined : rollout.wave),
     ]);
     const patch = () => parse(text).get('spec').get('config');
-    const offers = [counts.failed > 0, hasChanged(counts), rollout.archived];
+    const offers = [Boolean(finishedTime), counts.failed > 0, hasChanged(counts), rollout.archived];
     drawRecovery(offers, () => mayEdit() && recoveryCard(rollout, registry, patch()));
     drawSettings([finishedTime], () => settingsCard(rollout, registry, patch()));
   };

@@ -1,7 +1,7 @@
 // The list of rollouts, newest first.
 
-import { exchange } from '../api.js';
-import { mayEdit, setPageSpaces } from '../caller.js';
+import { ApiError, exchange } from '../api.js';
+import { mayEdit, mayReadMessagesInAnyFolder, setPageSpaces } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
@@ -88,6 +88,7 @@ const columns = (names) => [
 
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
 export async function rollouts({ query, signal }) {
+  if (!mayReadMessagesInAnyFolder()) throw new ApiError(403, { message: t('rollouts.forbidden') });
   /** @type {Registry[]} */
   const registries = await spaces('registry', signal);
   setPageSpaces(registries, signal);

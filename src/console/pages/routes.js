@@ -3,7 +3,7 @@
 import { get } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
-import { pageOf, spaces } from '../kinds.js';
+import { allSpaces, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { findEntity, withDeviceId } from '../parts/entity_lookup.js';
 import { nameWithFolder } from '../parts/folders.js';
@@ -20,6 +20,8 @@ import { link, note } from '../router.js';
 
 /** Only the device itself can publish on these topics. */
 const DEVICE_TOPIC = /^\$devices\/([^/]+)\/(?:events|state)(?:\/|$)/;
+/** Any device of the registry can publish on these topics, but its backend cannot. */
+const SHARED_TOPIC = /^\$registries\/[^/]+\/(?:events|state)(?:\/|$)/;
 
 /** @type {{title: string, kind?: string, cell: (target: Target) => unknown}[]} */
 const COLUMNS = [
@@ -31,7 +33,8 @@ const COLUMNS = [
   },
   {
     title: t('routes.session'),
-    cell: ({ group, sessionId, clientId, node }) => {
+    cell: ({ group, sessionId, clientId, node, liveView }) => {
+      if (liveView) return make('span.label', { title: clientId }, t('routes.live_view'));
       if (group) return make('a.link', { href: link(`groups/${sessionId}`) }, `${t('group')} ${group}`);
       const href = link('sessions', { client: clientId, view: !node && 'offline' });
       return clientId && make('a.link', { href }, clientId);
@@ -55,23 +58,37 @@ function outputCard(names, spaceId) {
  * @param {Routes} routes
  * @param {string} spaceId
  */
-const recipients = ({ canonicalTopic, permanent, targets, total, outputs = [] }, spaceId) => [
-  make(
-    'p',
-    { role: 'status' },
-    make('span.strong', t('routes.count', { n: total + outputs.length })),
-    [' · ', namedTopic(canonicalTopic)],
-    permanent && ` · ${t('routes.stored')}`,
-  ),
-  total > 0 && table(t('nav.routes'), COLUMNS, targets),
-  total + outputs.length === 0 && empty(t('routes.none'), ''),
-  total > targets.length && make('p.hint', t('sessions.more', { n: targets.length })),
-  outputs.length > 0 && outputCard(outputs, spaceId),
-];
+function recipients({ canonicalTopic, permanent, targets, total, outputs = [] }, spaceId) {
+  const n = total - targets.filter(({ liveView }) => liveView).length + outputs.length;
+  return [
+    make(
+      'p',
+      { role: 'status' },
+      make('span.strong', t('routes.count', { n })),
+      [' · ', namedTopic(canonicalTopic)],
+      permanent && ` · ${t('routes.stored')}`,
+    ),
+    n === 0 && empty(t('routes.none'), ''),
+    total > 0 && table(t('nav.routes'), COLUMNS, targets),
+    total > targets.length && make('p.hint', t('sessions.more', { n: targets.length })),
+    outputs.length > 0 && outputCard(outputs, spaceId),
+  ];
+}
+
+/**
+ * @param {string} registryId
+ * @param {AbortSignal} signal
+ */
+async function anyDevice(registryId, signal) {
+  const query = { registryId, type: 'device', skipTotal: true, pageSize: 1 };
+  const { devices } = await get('/rookery/v1/devices', query, signal);
+  if (!devices.length) throw mistake('topic', t('routes.no_device'));
+  return devices[0];
+}
 
 /** @param {{query: URLSearchParams, signal: AbortSignal}} page */
 export async function routes({ query, signal }) {
-  const all = (await Promise.all([spaces('registry', signal), spaces('broker', signal)])).flat();
+  const all = await allSpaces(signal);
   const [heading, place] = [make('h1', t('routes.title')), make('div.stack.output')];
   if (!all.length) return make('section', heading, empty(t('messages.no_space'), t('messages.no_space_text')));
   /** @param {Record<string, string>} values */
@@ -80,7 +97,9 @@ export async function routes({ query, signal }) {
     if (!typed) throw mistake('topic', t('editor.required'));
     note('routes', { space, topic: typed, publisher });
     const topic = await withDeviceId(typed, space, signal);
-    const sender = await findEntity(publisher || topic.match(DEVICE_TOPIC)?.[1] || '', 'publisher', signal, space);
+    const named = await findEntity(publisher || topic.match(DEVICE_TOPIC)?.[1] || '', 'publisher', signal, space);
+    const isShared = SHARED_TOPIC.test(topic) && all.some(({ id, kind }) => id === space && kind === 'registry');
+    const sender = named ?? (isShared ? await anyDevice(space, signal) : undefined);
     const found = await get('/rookery/v1/routes', { entityId: sender?.id ?? space, topic }, signal);
     const age = ageNote(() => controls.requestSubmit());
     fill(place, recipients(found, space), age);

@@ -8,7 +8,7 @@ import { language, t } from '../i18n.js';
 import { loadSpaceFolders, nameOf, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { clientQuery, sessionPage } from '../parts/client_search.js';
-import { textSearch } from '../parts/device_lookup.js';
+import { isIdMatch, textSearch } from '../parts/device_lookup.js';
 import { visibleTopic } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { pause } from '../parts/poll.js';
@@ -60,17 +60,26 @@ function row(href, title, ...details) {
   return make('li', make('div', make('a.link.strong', { href }, title), make('p.soft', line)));
 }
 
+/** @param {Entry} it */
+const resourceRow = (it) =>
+  row(pageOf(it.kind, it.id), nameOf(it), t(`search.kind.${it.kind}`), `${t('folder')} ${it.folderId}`, it.id);
+
 /** @param {string} spaceId */
 const folderIn = (spaceId) => folderText(folderOf(spaceId));
 
 /** @type {(read: Read, text: string) => Promise<Results>} */
 async function exactMatches(read, text) {
   const { resources = [] } = text.length > NAME_CHARACTERS_MAX ? {} : await read('resources', { nameOrId: text });
-  /** @param {Entry} it */
-  const resourceRow = (it) =>
-    row(pageOf(it.kind, it.id), nameOf(it), t(`search.kind.${it.kind}`), `${t('folder')} ${it.folderId}`, it.id);
   const more = resources.length > SHOWN ? link('devices', { search: text }) : '';
   return { rows: resources.slice(0, SHOWN).map(resourceRow), more };
+}
+
+/** @type {(spaces: Entry[], text: string) => Promise<Results>} */
+async function similarSpaces(spaces, text) {
+  const word = text.toLowerCase();
+  const others = spaces.filter(({ id, name }) => id !== text && name !== text);
+  const found = others.filter(({ id, name }) => name.toLowerCase().includes(word) || isIdMatch(id.toLowerCase(), word));
+  return { rows: found.slice(0, SHOWN).map(resourceRow), more: found.length > SHOWN ? link('registries') : '' };
 }
 
 /** @type {(read: Read, text: string) => Promise<Results>} */
@@ -122,10 +131,12 @@ export async function search({ query, signal }) {
   const text = query.get('q')?.trim();
   if (!text) return make('section', make('h1', t('search')), make('p.lead', t('search.hint')));
   const [read, address] = [serialReader(signal), addressIn(text)];
+  const spaces = loadSpaceFolders(signal);
   /** @type {[string, () => Promise<Results>][]} */
   const sources = [
     [t('search.exact'), () => exactMatches(read, text)],
     address && [t('search.from', { address }), () => matchingSessions(read, { address })],
+    [t('search.spaces'), async () => similarSpaces(await spaces, text)],
     [t('nav.devices'), () => similarDevices(read, text)],
     [t('nav.sessions'), () => matchingSessions(read, { client: text })],
     [t('search.offline'), () => matchingSessions(read, { client: text, offline: true })],
@@ -133,7 +144,7 @@ export async function search({ query, signal }) {
   ];
   const [status, results] = [make('div', make('p.hint', { role: 'status' }, t('search.running'))), make('div.stack')];
   const run = async () => {
-    await loadSpaceFolders(signal);
+    await spaces;
     for (const [title, find] of sources.filter(Boolean)) {
       const content = await find().then(resultList, failure);
       if (content) results.append(make('section.card', make('h2', title), content));

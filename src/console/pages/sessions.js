@@ -14,7 +14,7 @@ import { groupTable } from '../parts/groups.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus, live } from '../parts/poll.js';
-import { findKept, keptTable } from '../parts/queues.js';
+import { findKept, keptTable, sessionQueueButtons, silence } from '../parts/queues.js';
 import { endButton, subscriptionsButton } from '../parts/session_rows.js';
 import { empty, table } from '../parts/table.js';
 import { MEASURES, trafficColumns } from '../parts/traffic.js';
@@ -112,41 +112,58 @@ const kept = (view, answer, typed, refresh) => [
 
 async function found({ search, address, entityId, pageToken }, signal) {
   const read = (query) => get('/rookery/v1/sessions', query, signal);
-  const [{ backlogs, silentNodes }, { sessions: all, nextPageToken }] = await Promise.all([
-    maySeeCluster() && !pageToken && !address && !entityId
-      ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal)
-      : { backlogs: [], silentNodes: [] },
-    sessionPage(read, { ...clientQuery(search), address, entityId, pageSize: SHOWN, pageToken }),
+  const ranks = maySeeCluster() && !pageToken && !address && !entityId;
+  const [{ backlogs, silentNodes }, queued, { sessions: all, nextPageToken }] = await Promise.all([
+    ranks ? get('/rookery/v1/backlogs', { limit: SHOWN }, signal) : { backlogs: [], silentNodes: [] },
+    ranks ? get('/rookery/v1/queues', { limit: SHOWN }, signal) : { sessions: [], silentPartitions: [] },
+    sessionPage(read, { ...clientQuery(search), address, entityId, withQueues: true, pageSize: SHOWN, pageToken }),
   ]);
-  const behind = backlogs.filter(({ session }) => hasClientPart(session.clientId, search));
-  const known = new Set(behind.map(({ session }) => session.id));
-  const others = all.filter(({ id }) => !known.has(id)).map((session) => ({ session }));
-  return { entries: [...behind, ...others], next: nextPageToken, silentNodes, staleSince };
+  const inMemory = new Map(backlogs.map(({ session, queues }) => [session.id, queues]));
+  const largest = [...backlogs.map(({ session }) => session), ...queued.sessions];
+  const meant = largest.filter(({ connectedAt, clientId }) => connectedAt && hasClientPart(clientId, search));
+  // The later lists have the queues of persistent sessions.
+  const sessions = new Map([...meant, ...all].map((session) => [session.id, session]));
+  const entries = [...sessions.values()].map((session) => ({ session, backlog: backlogOf(session, inMemory) }));
+  entries.sort((one, other) => (other.backlog?.bytes ?? 0) - (one.backlog?.bytes ?? 0));
+  return { entries, next: nextPageToken, silentNodes, silentPartitions: queued.silentPartitions, staleSince };
 }
 
-function rows({ entries, silentNodes }, typed, ended) {
+/** A persistent session's queue includes the messages in flight. Nothing if its partition has not said. */
+function backlogOf({ id, persistence }, inMemory) {
+  if (persistence) return persistence.queue;
+  const { inFlightMessages = 0, queuedMessages = 0, bytes: size = 0 } = inMemory.get(id) ?? {};
+  return { messages: inFlightMessages + queuedMessages, bytes: size };
+}
+
+function rows({ entries, silentNodes, silentPartitions }, typed, ended) {
   if (!entries.length) return empty(t(typed ? 'sessions.none_found' : 'sessions.none'));
-  const isBehind = entries.some(({ queues }) => queues);
+  const isBehind = entries.some(({ backlog }) => !backlog || backlog.messages > 0 || backlog.bytes > 0);
+  const figure = (title, read) =>
+    isBehind && { title, kind: 'number', cell: ({ backlog }) => (backlog ? read(backlog) : t('unknown')) };
   const owner = ({ session }) => [clientOf(session), folderNote(session.spaceId)];
-  const end = ({ session }) => mayEndSessions(session.spaceId) && endButton(session, ended);
+  const actions = ({ session }) =>
+    make(
+      'div.actions',
+      session.persistence && sessionQueueButtons(session, ended),
+      mayEndSessions(session.spaceId) && endButton(session, ended),
+    );
+  const hasActions = ({ session: { spaceId, persistence } }) =>
+    mayEndSessions(spaceId) || (mayReadMessages(spaceId) && persistence?.queue?.messages > 0);
   const columns = [
     { title: t('sessions.client'), kind: 'main', cell: owner },
     { title: 'Client ID', cell: ({ session }) => make('code.cut', session.clientId) },
-    isBehind && { title: t('sessions.waiting'), kind: 'number', cell: ({ queues }) => bytes(queues?.bytes ?? 0) },
-    isBehind && {
-      title: t('sessions.messages'),
-      kind: 'number',
-      cell: ({ queues }) => number(queues ? queues.inFlightMessages + queues.queuedMessages : 0),
-    },
+    figure(t('sessions.waiting'), (backlog) => bytes(backlog.bytes)),
+    figure(t('sessions.messages'), (backlog) => number(backlog.messages)),
     { title: t('session.reads'), kind: 'plain', cell: ({ session }) => subscriptionsButton(session) },
     { title: t('sessions.since'), cell: ({ session }) => when(session.connectedAt) },
     { title: t('node'), kind: 'wide', cell: ({ session }) => session.node },
     { title: t('address'), kind: 'wide', cell: ({ session }) => session.address },
-    entries.some(({ session }) => mayEndSessions(session.spaceId)) && { title: t('action'), kind: 'act', cell: end },
+    entries.some(hasActions) && { title: t('action'), kind: 'act', cell: actions },
   ].filter(Boolean);
   return [
     staleSince && make('p.warning', t('sessions.stale')),
-    table(t('nav.sessions'), columns, entries),
+    make('div.sessions', table(t('nav.sessions'), columns, entries)),
+    silence(silentPartitions),
     silentNodes.length > 0 &&
       make('p.warning', t('silent_nodes', { nodes: silentNodes.join(', '), n: silentNodes.length })),
   ];

@@ -4,9 +4,10 @@ import { change, get } from '../api.js';
 import { mayEdit, mayReadMessages, setPageFolder } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { exact } from '../format.js';
-import { isOutdated } from '../freshness.js';
+import { isOutdated, setPageError } from '../freshness.js';
 import { t } from '../i18n.js';
 import { countFolders, nameOf, pathOf } from '../kinds.js';
+import { performing } from '../parts/action.js';
 import { authoritiesCard, expiredCertificatesCard } from '../parts/authorities.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
@@ -15,7 +16,7 @@ import { edit, remove } from '../parts/entity_actions.js';
 import { folderLine } from '../parts/folders.js';
 import { historyCharts } from '../parts/history.js';
 import { connectionLog } from '../parts/log.js';
-import { failure, section } from '../parts/notice.js';
+import { errorText, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { keepingFocus, live, poll } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
@@ -76,11 +77,12 @@ export async function spacePage(kind, { id, signal }) {
  * @param {{id: string, status: string}} entity
  */
 function buttons(kind, entity) {
-  const [turn, text] = entity.status === 'DISABLED' ? [enable, t('enable')] : [disable, t('disable')];
+  const enabling = performing(() => enable(entity), (error) => setPageError(errorText(error)));
+  const [turn, text] = entity.status === 'DISABLED' ? [enabling, t('enable')] : [() => disable(entity), t('disable')];
   return [
     make('button.button', { onclick: () => publish(kind, entity) }, t('publish')),
     make('button.button', { onclick: () => edit(kind, entity) }, t('edit')),
-    kind === 'registry' && make('button.button', { onclick: () => turn(entity) }, text),
+    kind === 'registry' && make('button.button', { onclick: turn }, text),
     make('button.button', { onclick: () => remove(kind, entity) }, t('delete')),
   ];
 }
@@ -177,7 +179,7 @@ async function retained(id, signal) {
   box.addEventListener('click', (event) => {
     // It shows what the server does, and changes when that has changed.
     event.preventDefault();
-    if (box.checked) set(true).catch((error) => fill(trouble, failure(error)));
+    if (box.checked) performing(() => set(true), trouble)(event);
     else stop();
   });
   return make('section.card', make('h2', t('retained')), make('label.check', box, t('retained.text')), trouble);
@@ -193,11 +195,10 @@ async function refusedPublish(id, signal) {
   const set = async (wanted) => {
     await change('PATCH', path, { refusedPublish: wanted ? 'DROP' : 'DISCONNECT' });
     box.checked = wanted;
-    trouble.replaceChildren();
   };
   box.addEventListener('click', (event) => {
     event.preventDefault();
-    set(box.checked).catch((error) => fill(trouble, failure(error)));
+    performing(() => set(box.checked), trouble)(event);
   });
   const choice = make('label.check', box, t('refused_publish.drop'));
   return make(

@@ -5,7 +5,7 @@ import { maySeeCluster, mayEdit } from '../caller.js';
 import { make, fill } from '../dom.js';
 import { number, when } from '../format.js';
 import { t } from '../i18n.js';
-import { KINDS, nameOf, pageOf, spaces, usualFolder } from '../kinds.js';
+import { KINDS, nameOf, pageOf, spacesInFull, usualFolder } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
 import { idText } from '../parts/copy.js';
 import { secret } from '../parts/credentials.js';
@@ -39,7 +39,7 @@ async function sessionCounts(signal) {
 export async function spaceList(kind, { signal }) {
   const [page, place] = [KINDS[kind].page, make('div.stack')];
   const read = async () => {
-    const [entities, sessions] = await Promise.all([spaces(kind, signal), sessionCounts(signal)]);
+    const [entities, sessions] = await Promise.all([spacesInFull(kind, signal), sessionCounts(signal)]);
     keepingFocus(() => fill(place, spaceTable(kind, entities, sessions)));
     return new Set(entities.map((each) => each.folderId)).size;
   };
@@ -83,6 +83,7 @@ function spaceTable(kind, entities, { counts, isWhole }) {
 }
 
 function create(kind) {
+  const password = newPassword();
   openDialog(t(`new_${kind}`), (close) => {
     const place = make('div');
     return fill(
@@ -92,7 +93,7 @@ function create(kind) {
           action: t('create'),
           cancel: close,
           act: async (values) => {
-            const password = newPassword();
+            values.folderId = values.folderId.trim();
             const made = await createResource(KINDS[kind].path, { ...values, generatedPassword: password });
             fill(
               place,

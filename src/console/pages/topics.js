@@ -220,11 +220,9 @@ class StoredTree {
       }
       row.remove();
       fill(this.detail, make('p.soft', t('topics.choose')));
+      say(t('topics.deleted', { n }));
       // When the dialog is gone.
-      setTimeout(() => {
-        say(t('topics.deleted', { n }));
-        this.root.focus({ preventScroll: true });
-      });
+      setTimeout(() => this.root.focus({ preventScroll: true }));
     };
     ask({ title: t('topics.delete_title'), text, action: t('delete'), act });
   }

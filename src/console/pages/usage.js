@@ -76,6 +76,7 @@ function cards({ used, limits, folders, nodes, silentNodes }) {
     silentNodes.length > 0 && make('p.warning', t('usage.silent', { names: silentNodes.join(', ') })),
     cluster && make('section.card', make('h2', t('nav.cluster')), cluster),
     memoryCard(nodes.filter(({ parts }) => parts?.length > 0)),
+    folders.length > 0 && make('p.hint', t('usage.order')),
     ...folders.slice(0, FOLDERS_SHOWN).map(folderCard),
     folders.length === 0 && empty(t('usage.none'), ''),
     folders.length > FOLDERS_SHOWN && make('p.hint', t('usage.omitted', { n: folders.length - FOLDERS_SHOWN })),
@@ -131,7 +132,9 @@ function folderCard(folder) {
   const title = t('usage.folder', { name: folder.folderId });
   const quotas = gauges(folder.used, folder.quotas).filter(({ limit }) => limit !== undefined);
   /** @param {Space} space */
-  const link = (space) => make('a', { href: pageOf(space.kind, space.id) }, nameOf(space));
+  const link = (space) => (space.id ? make('a', { href: pageOf(space.kind, space.id) }, nameOf(space)) : space.name);
+  const hasTotal = folder.spaces.length > 1 || folder.omittedSpaces > 0;
+  const rows = [...(hasTotal ? [{ name: t('usage.total'), used: folder.used }] : []), ...folder.spaces];
   const amounts = RESOURCES.map(({ key, title: heading, format }) => ({
     title: heading,
     kind: 'number',
@@ -144,7 +147,7 @@ function folderCard(folder) {
     'section.card',
     make('h2', title),
     folder.spaces.filter((space) => space.atFairShare.length > 0).map(fairShareWarning),
-    folder.spaces.length > 0 && table(title, columns, folder.spaces),
+    folder.spaces.length > 0 && table(title, columns, rows),
     folder.omittedSpaces > 0 && make('p.hint', t('usage.omitted', { n: folder.omittedSpaces })),
     quotas.length > 0 && gaugeTable(t('usage.quota'), quotas),
     mayAdminister() && make('div.actions.start', edit),

@@ -4,11 +4,12 @@ import { change, get } from '../api.js';
 import { mayAdminister, mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { performing } from './action.js';
 import { certificateField, certificatesOf } from './certificate.js';
 import { certificateFacts } from './certificate_facts.js';
 import { ask, openDialog } from './dialog.js';
 import { choice, field, form, mistake } from './form.js';
-import { failure, say } from './notice.js';
+import { say } from './notice.js';
 import { labels, pairs } from './pairs.js';
 import { live } from './poll.js';
 import { crlField, revocationFacts, uploadCrl } from './revocations.js';
@@ -42,8 +43,7 @@ const pathOf = (registryId) => `/rookery/v1/registries/${encodeURIComponent(regi
  */
 export async function unblock(registryId, name) {
   await change('POST', `${pathOf(registryId)}:unblock`, { name });
-  // When the dialog is gone.
-  setTimeout(() => say(t('unblock.done', { name })));
+  say(t('unblock.done', { name }));
 }
 
 /**
@@ -137,11 +137,11 @@ export async function expiredCertificatesCard(registryId, signal) {
    * @param {{ title: string, text: string, action: string }} question asked before the setting is turned on
    */
   const onClick = (box, question) =>
-    box.addEventListener('click', (/** @type {Event} */ event) => {
+    box.addEventListener('click', (/** @type {MouseEvent} */ event) => {
       // The box changes only after the server has accepted the setting.
       event.preventDefault();
       if (box.checked) ask({ ...question, act: () => set({ [box.name]: true }) });
-      else set({ [box.name]: false }).catch((error) => fill(errors, failure(error)));
+      else performing(() => set({ [box.name]: false }), errors)(event);
     });
   onClick(rejects, { title: t('expired.question'), text: t('expired.text'), action: t('expired.confirm') });
   onClick(disconnects, {

@@ -8,7 +8,9 @@ import { field } from './form.js';
 /** PEM from the bytes of a file, which may hold the DER form. */
 function pem(buffer) {
   const bytes = new Uint8Array(buffer);
-  if (bytes[0] !== 0x30) return new TextDecoder().decode(bytes);
+  // A certificate is a sequence that begins with another sequence. A private key begins with its version.
+  const isDer = bytes[0] === 0x30 && bytes[2 + (bytes[1] > 0x80 ? bytes[1] - 0x80 : 0)] === 0x30;
+  if (!isDer) return new TextDecoder().decode(bytes);
   const lines = encoded(bytes).match(/.{1,64}/g);
   return ['-----BEGIN CERTIFICATE-----', ...lines, '-----END CERTIFICATE-----', ''].join('\n');
 }
@@ -26,7 +28,12 @@ export const certificatesOf = (text) =>
 export function certificateField(value = '') {
   const area = make('textarea', { rows: '6', spellcheck: 'false', placeholder: '-----BEGIN CERTIFICATE-----', value });
   const take = async (file) => {
-    if (file && file.size <= LARGEST) area.value = certificatesOf(pem(await file.arrayBuffer()));
+    if (!file) return;
+    const text = file.size <= LARGEST ? certificatesOf(pem(await file.arrayBuffer())) : '';
+    const isCertificate = text.includes('-----BEGIN CERTIFICATE-----');
+    const problem = file.size > LARGEST ? 'certificate.too_large' : 'certificate.not_in_file';
+    node.querySelector('.error').textContent = isCertificate ? '' : t(problem, { name: file.name });
+    if (isCertificate) area.value = text;
   };
   const picker = make('input.silent', {
     type: 'file',

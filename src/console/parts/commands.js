@@ -1,11 +1,12 @@
 // Commands of a device: sending one, and what has become of each.
 
-import { change, get } from '../api.js';
+import { change, changeOnce, get } from '../api.js';
 import { decoded, encodedText, textOf } from '../bytes.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { duration, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
+import { performing } from './action.js';
 import { openDialog } from './dialog.js';
 import { choice, field, form } from './form.js';
 import { failure } from './notice.js';
@@ -117,17 +118,13 @@ export async function commandsCard({ id, registryId }, signal) {
     read().catch(fail);
   };
   /** @param {Command} command */
-  const cancel = (command) => {
-    trouble.replaceChildren();
-    change('POST', `${commandsOf(id)}/${command.id}:cancel`)
-      .then(read)
-      .catch(fail);
-  };
+  const cancel = (command) =>
+    performing(() => change('POST', `${commandsOf(id)}/${command.id}:cancel`).then(read), trouble);
   /** @param {() => void} close */
   const build = (close) => {
     /** @param {Record<string, string>} values */
     const act = async (values) => {
-      const { overtakes, viaGateway } = await change('POST', commandsOf(id), commandRequest(values));
+      const { overtakes, viaGateway } = await changeOnce(commandsOf(id), commandRequest(values));
       close();
       const unreachable = viaGateway && make('p.warning', t('command.via_gateway'));
       fill(trouble, unreachable, rolloutWarning('rollout.overtakes', registryId, overtakes));
@@ -148,7 +145,7 @@ export async function commandsCard({ id, registryId }, signal) {
 
 /**
  * @param {Command} command
- * @param {(command: Command) => void} cancel
+ * @param {(command: Command) => (event: MouseEvent) => void} cancel makes the click handler
  */
 function row(command, cancel) {
   const { id, status, done, attempts, reply } = command;
@@ -181,7 +178,7 @@ function row(command, cancel) {
     mayEdit() &&
       !done &&
       (status === 'waiting' || status === 'sent') &&
-      make('button.button.small', { onclick: () => cancel(command), 'data-key': id }, t('command.cancel')),
+      make('button.button.small', { onclick: cancel(command), 'data-key': id }, t('command.cancel')),
   );
 }
 

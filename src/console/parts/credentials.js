@@ -1,6 +1,6 @@
 // Passwords and certificates of a registry, device or broker.
 
-import { change, get, getAll } from '../api.js';
+import { change, changeOnce, get, getAll } from '../api.js';
 import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
@@ -103,11 +103,9 @@ export function secret(login, text, label = t('password')) {
 
 async function addPassword(kind, entity, added) {
   openDialog(t('credentials.add_password'), (close) => {
-    const place = make('div');
+    const [place, password] = [make('div'), newPassword()];
     const act = async () => {
-      const password = newPassword();
-      const path = pathOf(kind, entity.id, '/passwords');
-      await change('POST', path, { password }, undefined, { hasGeneratedPassword: true });
+      await changeOnce(pathOf(kind, entity.id, '/passwords'), { password }, { hasGeneratedPassword: true });
       fill(
         place,
         secret(entity.id, password),
@@ -129,9 +127,7 @@ async function addCertificate(kind, entity, added) {
         action: t('add'),
         cancel: close,
         act: async ({ certificate }) => {
-          await change('POST', pathOf(kind, entity.id, '/certificates'), {
-            certificateData: certificatesOf(certificate),
-          });
+          await changeOnce(pathOf(kind, entity.id, '/certificates'), { certificateData: certificatesOf(certificate) });
           close();
           await added();
         },

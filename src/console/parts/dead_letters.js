@@ -5,6 +5,7 @@ import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
+import { performing } from './action.js';
 import { ageNote } from './age.js';
 import { idText } from './copy.js';
 import { ask } from './dialog.js';
@@ -19,7 +20,7 @@ import { keepingFocus } from './poll.js';
 
 const PAGE_SIZE = 20;
 
-/** @type {(text: string, onclick: () => void, key?: string) => HTMLElement} */
+/** @type {(text: string, onclick: (event: MouseEvent) => void, key?: string) => HTMLElement} */
 const button = (text, onclick, key) => make('button.button.small', { onclick, 'data-key': key }, text);
 
 /**
@@ -76,7 +77,7 @@ export function deadLetters(outputPath, refresh, signal) {
     await Promise.all([refresh(), trail.length > 0 && show(ids.length > 0 ? trail : [''])]).catch(fail);
   };
   /** @param {string} id */
-  const retry = (id) => act('retry', [id]).catch(fail);
+  const retry = (id) => performing(() => act('retry', [id]), outcome);
   /** @param {string[]} ids */
   const askToDelete = (ids) =>
     ask({
@@ -100,9 +101,9 @@ export function deadLetters(outputPath, refresh, signal) {
     mayEdit() && button(t('dead.retry_all'), askToRetry),
     mayEdit() && button(t('dead.delete_all'), () => askToDelete([])),
   );
-  /** @param {number} count */
-  const update = (count) => {
-    const text = count > 0 ? t('dead.count', { n: count }) : t('dead.none');
+  /** @type {(count: number, isComplete: boolean) => void} */
+  const update = (count, isComplete) => {
+    const text = count > 0 ? t('dead.count', { n: count }) : t(isComplete ? 'dead.none' : 'dead.unknown');
     if (summary.textContent !== text) summary.textContent = text;
     buttons.hidden = count === 0;
     if (count > 0) return;
@@ -132,7 +133,7 @@ function pager(trail, next, turn) {
 
 /**
  * @param {DeadLetter} letter
- * @param {(id: string) => void} retry
+ * @param {(id: string) => (event: MouseEvent) => void} retry makes the click handler
  * @param {(ids: string[]) => void} askToDelete
  */
 function letterRow({ id, message, error, time }, retry, askToDelete) {
@@ -144,7 +145,7 @@ function letterRow({ id, message, error, time }, retry, askToDelete) {
     mayEdit() &&
       make(
         'div.actions',
-        button(t('dead.retry'), () => retry(id), id),
+        button(t('dead.retry'), retry(id), id),
         button(t('delete'), () => askToDelete([id]), id),
       ),
   );

@@ -13,6 +13,7 @@ import { download } from './download.js';
  * @property {string} registryId
  * @property {string} registryName
  * @property {Record<string, string>} labels
+ * @property {Record<string, string>} topicAliases
  * @property {boolean} online
  * @property {boolean} presenceUnknown
  * @property {boolean} disabled
@@ -43,6 +44,7 @@ export async function allMatching(conditions, signal, progress) {
 /** @param {Summary[]} devices */
 export function exportDevices(devices) {
   const keys = [...new Set(devices.flatMap(({ labels }) => Object.keys(labels)))].sort();
+  const aliases = [...new Set(devices.flatMap(({ topicAliases }) => Object.keys(topicAliases)))].sort();
   const hasTypes = devices.some(({ type }) => type !== 'device');
   const head = ['id', 'name', 'description', 'registry', 'online', 'since', 'disabled'];
   if (hasTypes) head.push('device.type');
@@ -55,7 +57,17 @@ export function exportDevices(devices) {
     device.since ?? '',
     String(device.disabled),
     ...(hasTypes ? [device.type] : []),
-    ...keys.map((key) => (Object.hasOwn(device.labels, key) ? device.labels[key] : '')),
+    ...keys.map((key) => (Object.hasOwn(device.labels, key) ? device.labels[key] || null : '')),
+    ...aliases.map((alias) => aliasTarget(device, alias)),
   ]);
-  download('devices.csv', writeTable([[...head, ...keys.map((key) => `label.${key}`)], ...rows]));
+  head.push(...keys.map((key) => `label.${key}`), ...aliases.map((alias) => `alias.${alias}`));
+  download('devices.csv', writeTable([head, ...rows]));
 }
+
+/**
+ * With `{id}` in place of the device's ID, so that the alias also fits a copy with another ID.
+ * @param {Summary} device
+ * @param {string} alias
+ */
+const aliasTarget = ({ topicAliases }, alias) =>
+  Object.hasOwn(topicAliases, alias) ? topicAliases[alias].replace(/^(\$\w+\/)[^/]+/, '$1{id}') : '';

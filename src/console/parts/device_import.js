@@ -1,12 +1,14 @@
 // Creates devices from a table, after showing what it has understood.
 
-import { change } from '../api.js';
+import { changeOnce, events, keptToken, trial } from '../api.js';
 import { encoded } from '../bytes.js';
 import { writeTable } from '../csv.js';
 import { fill, make } from '../dom.js';
 import { bytes } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf } from '../kinds.js';
+import { withoutPatterns } from '../patterns.js';
+import { warnBeforeLeaving } from '../router.js';
 import { runBatch } from './batch.js';
 import { certificatesOf } from './certificate.js';
 import { openDialog } from './dialog.js';
@@ -26,13 +28,21 @@ import { createResource } from './username.js';
  * @property {string} name
  * @property {string} description
  * @property {string} type
+ * @property {boolean} disabled
  * @property {string} password
  * @property {string} certificatePem
  * @property {Record<string, string>} labels
  * @property {Record<string, string>} topicAliases
  */
 /** @typedef {{line: number, text: string}} Message */
-/** @typedef {{devices: Entry[], errors: Message[], warnings: Message[], skippedColumns: string[]}} Plan */
+/**
+ * @typedef {object} Plan
+ * @property {Entry[]} devices
+ * @property {Message[]} errors
+ * @property {Message[]} warnings
+ * @property {string[]} skippedColumns
+ * @property {boolean} [hasTakenIds]
+ */
 
 const [BYTES_MAX, DEVICES_MAX] = [16 * 1024 * 1024, 10000];
 const [PREVIEWED, MESSAGES_SHOWN] = [5, 20];
@@ -55,17 +65,16 @@ function withoutPrivateKeys(content) {
 }
 
 /**
- * Has the server parse the file. Conflicts with existing devices are reported later, when each device is created.
+ * Has the server parse the file, and create its devices in a dry run.
  * @param {File} file
- * @param {string} encoding
- * @param {string} registryId the registry whose deleted devices and certificates the server warns of
+ * @param {{encoding: string, registryId: string, newIds: boolean}} options
  * @returns {Promise<Plan>}
  */
-async function planOfFile(file, encoding, registryId) {
+async function planOfFile(file, options) {
   if (file.size > BYTES_MAX) return refusal(t('import.too_large', { size: bytes(BYTES_MAX) }));
   try {
     const content = btoa(withoutPrivateKeys(atob(encoded(new Uint8Array(await file.arrayBuffer())))));
-    return await change('POST', '/rookery/v1/devices:parseCsv', { content, encoding, registryId });
+    return await trial('/rookery/v1/devices:parseCsv', { content, ...options });
   } catch (error) {
     return refusal(error.message);
   }
@@ -77,23 +86,27 @@ async function planOfFile(file, encoding, registryId) {
  * @param {Message[]} messages
  */
 function messageList(tag, title, messages) {
-  const rows = messages.slice(0, MESSAGES_SHOWN).map(({ line, text }) => make('li.sentence-case', onLine(line, text)));
+  const rows = messages
+    .slice(0, MESSAGES_SHOWN)
+    .map(({ line, text }) => make('li.sentence-case', onLine(line, withoutPatterns(text))));
   return make(tag, make('p.strong', title), make('ul', rows));
 }
 
 /** @param {Plan} plan */
 function previewOf({ devices, errors, warnings, skippedColumns }) {
   if (errors.length) return messageList('div.failure', t('import.mistakes', { n: errors.length }), errors);
+  /** @param {Entry} entry */
+  const disabled = (entry) => entry.disabled && make('span.label.bad', t('device.disabled'));
   /** @type {{title: string, kind?: string, cell: (entry: Entry) => unknown}[]} */
   const columns = [
-    { title: t('name'), kind: 'main', cell: (entry) => [nameOf(entry), typeLabel(entry.type)] },
+    { title: t('name'), kind: 'main', cell: (entry) => [nameOf(entry), typeLabel(entry.type), disabled(entry)] },
     { title: t('login'), cell: ({ id }) => id || make('span.soft', t('import.generated_id')) },
     { title: t('description'), kind: 'plain', cell: ({ description }) => make('span.brief', description) },
     { title: t('labels'), kind: 'plain', cell: (entry) => labels(entry.labels) },
   ];
   return [
     make('p.strong', t('import.found', { n: devices.length })),
-    table(t('import.preview'), columns, devices.slice(0, PREVIEWED)),
+    devices.length > 0 && table(t('import.preview'), columns, devices.slice(0, PREVIEWED)),
     skippedColumns.length > 0 && make('p.warning', t('import.skipped', { columns: skippedColumns.join(', ') })),
     warnings.length > 0 && messageList('div.warning', t('import.warnings', { n: warnings.length }), warnings),
   ];
@@ -109,10 +122,15 @@ export function importDevices(registries, registryId, refresh) {
   /** @type {Promise<Plan> | undefined} */
   let planned;
   const look = async () => {
-    const mine = (planned = picker.files[0] && planOfFile(picker.files[0], encoding.value, registry.value));
+    const options = { encoding: encoding.value, registryId: registry.value, newIds: newIds.checked };
+    const mine = (planned = picker.files[0] && planOfFile(picker.files[0], options));
     const plan = await mine;
-    if (mine === planned) fill(preview, plan && previewOf(plan));
+    if (mine !== planned) return;
+    fill(preview, plan && previewOf(plan));
+    offer.hidden = !plan?.hasTakenIds && !newIds.checked;
   };
+  const newIds = make('input', { type: 'checkbox', onchange: look });
+  const offer = make('label.check', { hidden: true }, newIds, t('import.new_ids'));
   const picker = make('input', { type: 'file', accept: '.csv,.tsv,.txt,text/csv', onchange: look });
   // Otherwise the same file, mended and chosen again, would be no change.
   picker.addEventListener('click', () => {
@@ -130,8 +148,8 @@ export function importDevices(registries, registryId, refresh) {
   const act = async () => {
     const plan = await planned;
     if (!plan || plan.errors.length) throw mistake('file', t(plan ? 'import.mend' : 'import.no_file'));
-    await create(place, plan.devices, registry.value, generates.checked);
-    refresh();
+    if (!plan.devices.length) throw mistake('file', t('import.nothing_new'));
+    await create(place, plan.devices, registry.value, generates.checked, refresh);
   };
   /** @param {() => void} cancel */
   const build = (cancel) =>
@@ -146,6 +164,7 @@ export function importDevices(registries, registryId, refresh) {
           field({ label: t('import.encoding'), name: 'encoding', control: encoding }),
         ),
         make('label.check', generates, t('import.generate')),
+        offer,
         preview,
       ),
     );
@@ -157,33 +176,56 @@ export function importDevices(registries, registryId, refresh) {
  * @param {Entry[]} entries
  * @param {string} registryId
  * @param {boolean} generates
+ * @param {() => void} refresh
  */
-async function create(place, entries, registryId, generates) {
+function create(place, entries, registryId, generates, refresh) {
   const dialog = place.closest('dialog');
-  /** @type {string[][]} */
-  const made = [];
-  const leaving = new AbortController();
-  // The passwords are nowhere else.
-  addEventListener('beforeunload', (event) => event.preventDefault(), { signal: leaving.signal });
+  const needy = entries.filter(({ password, certificatePem }) => generates && !password && !certificatePem);
+  // A repeated request must have the same password.
+  const passwords = new Map(needy.map((entry) => [entry, newPassword()]));
+  /** @type {Map<Entry, string>} The devices that exist or may exist, with their IDs as far as they are known. */
+  const made = new Map();
+  /** @type {Set<Entry>} */
+  const created = new Set();
   /** @param {Entry} entry */
   const act = async (entry) => {
     const { id: username, name, description, labels: given, topicAliases, password, certificatePem } = entry;
-    const generated = generates && !password && !certificatePem ? newPassword() : undefined;
     const certificates = certificatePem ? [{ certificateData: certificatesOf(certificatePem) }] : undefined;
     const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
-    const secrets = { password: password || undefined, generatedPassword: generated };
-    const { id } = await createResource(KINDS.device.path, { ...device, deviceType: entry.type, ...secrets });
-    if (generated) made.push([name, id, generated]);
+    const secrets = { password: password || undefined, generatedPassword: passwords.get(entry) };
+    try {
+      const values = { ...device, deviceType: entry.type, ...secrets };
+      if (!created.has(entry)) made.set(entry, (await createResource(KINDS.device.path, values)).id);
+    } catch (error) {
+      if (error.isUnknown) made.set(entry, username);
+      throw error;
+    }
+    created.add(entry);
+    if (entry.disabled) await changeOnce(`/rookery/v1/devices/${encodeURIComponent(made.get(entry))}:disable`, {});
   };
-  await runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act);
-  if (!made.length) return leaving.abort();
+  /** @type {(() => void) | undefined} Set while there are passwords that are nowhere else. */
+  let allowLeaving;
+  const rows = () => needy.filter((it) => made.has(it)).map((it) => [it.name, made.get(it), passwords.get(it)]);
   const save = () => {
-    download('passwords.csv', writeTable([['name', 'login', 'password'], ...made]));
-    leaving.abort();
+    download('passwords.csv', writeTable([['name', 'login', 'password'], ...rows()]));
+    allowLeaving?.();
+    allowLeaving = undefined;
   };
-  if (!dialog.open) return save();
-  dialog.addEventListener('close', save, { signal: leaving.signal });
-  const button = make('button.button.primary', { onclick: save }, t('import.passwords'));
-  place.lastElementChild.before(make('div.secret', make('p', t('import.passwords_text')), make('div', button)));
-  return button.focus();
+  // After the end of a token, somebody else may sign in, and then this dialog is gone.
+  const rescue = () => allowLeaving && save();
+  events.addEventListener('refused', rescue);
+  dialog.addEventListener('close', () => {
+    events.removeEventListener('refused', rescue);
+    rescue();
+  });
+  const ended = () => {
+    refresh();
+    if (!rows().length) return;
+    if (!dialog.open || !keptToken()) return save();
+    allowLeaving ??= warnBeforeLeaving(t('import.leave'));
+    const button = make('button.button.primary', { onclick: save }, t('import.passwords'));
+    place.lastElementChild.before(make('div.secret', make('p', t('import.passwords_text')), make('div', button)));
+    button.focus();
+  };
+  return runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act, { ended });
 }

@@ -41,3 +41,14 @@ export async function queryIfSmall(query, signal) {
  * @param {string} search
  */
 export const textSearch = (search) => (search ? { search, skipShortIdMatches: true } : { search });
+
+/** As in the server's search, a shorter word does not match a generated ID. */
+export const GENERATED_ID_PART_MIN = 8;
+
+/**
+ * Whether a text contains a word, which must be long if the text is a generated ID or a fingerprint.
+ * @param {string} text in lower case
+ * @param {string} word in lower case
+ */
+export const isIdMatch = (text, word) =>
+  text.includes(word) && (word.length >= GENERATED_ID_PART_MIN || !/^(are[a-z\d]{17}|[a-f\d]{40})$/.test(text));

@@ -3,6 +3,7 @@
 import { clusterName, folderOf, folderText, pageFolder } from '../caller.js';
 import { freshId, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { performing } from './action.js';
 import { icon } from './icons.js';
 import { failure } from './notice.js';
 
@@ -54,22 +55,25 @@ export function closeDialogs() {
  * Asks before `act`, whose error is shown in the dialog. The button says what will happen. On a page that spans folders,
  * `spaceId` is the registry or broker namespace that is affected.
  */
-export function ask({ title, text, action, act, danger = true, spaceId = '' }) {
+export function ask({ title, text, details = null, action, act, danger = true, spaceId = '' }) {
   const build = (close) => {
     const place = make('div');
-    const button = make(danger ? 'button.button.danger' : 'button.button.primary', action);
-    button.addEventListener('click', async () => {
-      button.disabled = true;
-      try {
-        await act();
-        close();
-      } catch (error) {
-        button.disabled = false;
-        place.replaceChildren(failure(error));
-      }
-    });
+    const fail = (error) => {
+      place.replaceChildren(failure(error));
+      if (!error.isUnknown || error.isRepeatable) return;
+      // The user must see the page before doing this again.
+      button.remove();
+      cancel.textContent = t('close');
+      cancel.focus();
+    };
+    const confirm = async () => {
+      await act();
+      close();
+    };
+    const onclick = performing(confirm, fail);
+    const button = make(danger ? 'button.button.danger' : 'button.button.primary', { onclick }, action);
     const cancel = make('button.button', { onclick: close }, t('cancel'));
-    return make('div', make('p', text), place, make('div.actions', cancel, button));
+    return make('div', make('p', text), details, place, make('div.actions', cancel, button));
   };
   openDialog(title, build, { folders: [folderOf(spaceId)] });
 }

@@ -32,6 +32,9 @@ class Feed {
   seen = 0;
   leftOut = 0;
   paused = false;
+  // The time of the newest message so far, and its value when the stream last began.
+  newestAt = 0;
+  shownUntil = 0;
 
   constructor(spaceId, hiddenPrefixes) {
     this.hiddenPrefixes = hiddenPrefixes;
@@ -70,6 +73,7 @@ class Feed {
     let attempts = 0;
     const begin = () => {
       if (!this.seen) fill(this.count, t('feed.waiting'));
+      this.shownUntil = this.newestAt;
       if (attempts++) fill(this.gap, t('feed.interrupted', { time: exact(Date.now()) }));
     };
     keepFollowing('/rookery/v1/messages:follow', query, signal, {
@@ -84,6 +88,11 @@ class Feed {
     for (const { message, leftOut } of answers) {
       this.leftOut += leftOut ?? 0;
       if (!message || this.hiddenPrefixes.some((prefix) => message.topic.startsWith(prefix))) continue;
+      // A stream that begins again repeats the stored messages.
+      if (message.retain && Date.parse(message.at) <= this.shownUntil) continue;
+      this.newestAt = Math.max(this.newestAt, Date.parse(message.at));
+      // This is the QoS of the view's own subscription, and says nothing about the publisher's.
+      delete message.qos;
       this.seen += 1;
       this.waiting.push(message);
       this.tree.take(message);

@@ -6,14 +6,16 @@ import { mqttsPort } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
+import { performing } from './action.js';
 import { command, quoted } from './copy.js';
 import { icon } from './icons.js';
 import { failure } from './notice.js';
 import { poll } from './poll.js';
 import { CA_FILE, serverAuthority, serverAuthorityButton } from './server_authority.js';
 
-const TOPIC = '$me/device/events';
-const SAMPLE = '21.5';
+// A state is stored, so the device's page can show it later.
+const TOPIC = '$me/device/state';
+const SAMPLE = '{"temperature": 21.5}';
 
 /** The command of mosquitto that sends a message as the device. It brings the server's CA with it, if there is one. */
 export function publishCommand(device, password, authority) {
@@ -23,16 +25,18 @@ export function publishCommand(device, password, authority) {
   const write = authority
     ? `printf '%s\\n' ${authority.trim().split(/\r?\n/).map(quoted).join(' ')} > ${CA_FILE}\n`
     : '';
-  return `${write}mosquitto_pub -h ${host} -p ${mqttsPort} ${trust} \\\n  ${login} \\\n  -q 1 -t '${TOPIC}' -m ${SAMPLE}`;
+  const message = `-q 1 -t '${TOPIC}' -m '${SAMPLE}'`;
+  return `${write}mosquitto_pub -h ${host} -p ${mqttsPort} ${trust} \\\n  ${login} \\\n  ${message}`;
 }
 
 /** Shows the command, and waits until the device has sent something. `arrived` is called then. */
 export function firstMessage({ device, password, signal, arrived }) {
   const state = make('p.waiting', { role: 'status' }, make('span.pulse'), t('first.waiting', { name: nameOf(device) }));
   const done = new AbortController();
-  const succeed = () => {
+  const succeed = (key = 'first.arrived') => {
+    if (done.signal.aborted) return;
     done.abort();
-    fill(state, icon('done'), t('first.arrived', { name: nameOf(device) }));
+    fill(state, icon('done'), t(key, { name: nameOf(device) }));
     state.className = 'arrived';
     send.remove();
     arrived?.();
@@ -51,15 +55,11 @@ export function firstMessage({ device, password, signal, arrived }) {
   poll(2, AbortSignal.any([signal, done.signal]), look);
   const trouble = make('div');
   const publish = async () => {
-    try {
-      const message = { topic: TOPIC, payload: encodedText(SAMPLE), qos: 1 };
-      await change('POST', '/rookery/v1/messages:publish', { entityId: device.id, message });
-      succeed();
-    } catch (error) {
-      fill(trouble, failure(error));
-    }
+    const message = { topic: TOPIC, payload: encodedText(SAMPLE), qos: 1 };
+    await change('POST', '/rookery/v1/messages:publish', { entityId: device.id, message });
+    succeed('first.sent');
   };
-  const send = make('button.button.small', { onclick: publish }, t('first.send'));
+  const send = make('button.button.small', { onclick: performing(publish, trouble) }, t('first.send'));
   const typed = make('div.stack.tight.typed');
   serverAuthority().then(
     (authority) =>

@@ -1,5 +1,6 @@
 // An empty server: explains the three steps to the first message, and does them.
 
+import { maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf, pageOf, spaces, usualFolder } from '../kinds.js';
@@ -7,6 +8,7 @@ import { secret } from './credentials.js';
 import { firstMessage } from './first_message.js';
 import { field, form } from './form.js';
 import { createDevice } from './new_device.js';
+import { newPassword } from './password.js';
 import { createResource, usernameField } from './username.js';
 
 const STEPS = ['registry', 'device', 'message'];
@@ -17,8 +19,9 @@ export async function firstSteps(signal, leave) {
   const [registry] = await spaces('registry', signal);
   if (registry) steps.askForDevice(registry);
   else steps.askForRegistry();
+  const lead = t(maySeeCluster() ? 'steps.lead' : 'steps.lead_folder');
   const list = make('ol.steps', steps.nodes);
-  return make('section', make('h1', t('steps.title')), make('p.lead', t('steps.lead')), list);
+  return make('section', make('h1', t('steps.title')), make('p.lead', lead), list);
 }
 
 class Steps {
@@ -54,7 +57,9 @@ class Steps {
 
   askForDevice(registry) {
     fill(this.bodies[0], make('p.strong', nameOf(registry)));
-    const act = async (values) => this.showMessage(await createDevice({ registryId: registry.id, ...values }));
+    const password = newPassword();
+    const act = async (values) =>
+      this.showMessage(await createDevice({ registryId: registry.id, ...values }, password));
     const name = field({ label: t('name'), name: 'name', value: 'pump-1', hint: t('name.hint') });
     const byAuthority = make('a', { href: pageOf('registry', registry.id) }, t('steps.by_authority'));
     const fields = form({ action: t('new_device.create'), act }, name, usernameField());

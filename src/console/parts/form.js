@@ -2,6 +2,7 @@
 
 import { fill, freshId, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { isSecondClick, perform } from './action.js';
 import { failure } from './notice.js';
 
 /** A labelled field. `name` is that of the field in the request, by which the server complains. */
@@ -49,21 +50,17 @@ export function segments({ label, options, value, onchange }) {
 /** A form that does something when it is sent. `act` gets its values by name. */
 export function form({ action, act, cancel = null, inline = false, isPrimary = true }, ...content) {
   const place = make('div');
-  const button = make(`button.button${isPrimary ? '.primary' : ''}`, { type: 'submit' }, action);
+  const onclick = (event) => isSecondClick(event) && event.preventDefault();
+  const button = make(`button.button${isPrimary ? '.primary' : ''}`, { type: 'submit', onclick }, action);
   const buttons = make('div.actions', cancel && make('button.button', { onclick: cancel }, t('cancel')), button);
   const node = make(`form${inline ? '.inline' : ''}`, { novalidate: true }, content, buttons, place);
-  node.addEventListener('submit', async (event) => {
-    event.preventDefault();
-    if (button.disabled) return;
-    button.disabled = true;
+  const submit = () => {
     clear(node, place);
-    try {
-      await act(Object.fromEntries(new FormData(node)));
-    } catch (error) {
-      complain(node, place, error);
-    } finally {
-      button.disabled = false;
-    }
+    return act(Object.fromEntries(new FormData(node)));
+  };
+  node.addEventListener('submit', (event) => {
+    event.preventDefault();
+    perform(button, submit, (error) => complain(node, place, error));
   });
   return node;
 }
@@ -81,15 +78,15 @@ export function mistake(name, description) {
 
 function complain(node, place, error) {
   const rest = [];
-  for (const { field: name, description, reason } of error.fields ?? []) {
+  for (const { field: name, description } of error.fields ?? []) {
     const wrong = [...node.querySelectorAll('[data-field]')].find((each) => belongs(name, each.dataset.field));
     if (!wrong) {
       rest.push(`${name}: ${description}`);
       continue;
     }
     const text = wrong.querySelector('.error');
-    // A regular expression helps nobody; the hint says what is allowed.
-    const said = reason === 'PATTERN_MISMATCH' ? t('error.characters') : description;
+    // In a group of rows, such as labels, the rest of the name says which row is meant.
+    const said = wrong.matches('fieldset') && name !== wrong.dataset.field ? `${name}: ${description}` : description;
     text.textContent = [text.textContent, said].filter(Boolean).join('; ');
     wrong.querySelector('input, select, textarea')?.setAttribute('aria-invalid', 'true');
   }

@@ -139,10 +139,15 @@ export async function lastValues(device, signal) {
     // A wide filter repeats messages under their aliases.
     if (Object.keys(device.topicAliases ?? {}).some((alias) => message.topic.startsWith(alias))) return;
     const topic = message.topic.startsWith(own) ? message.topic.slice(own.length) : message.topic;
+    isChanged = true;
+    // An empty message deletes the stored one.
+    if (!message.payload && (message.retain || /^state(\/|$)/.test(topic))) {
+      topics.delete(topic);
+      return;
+    }
     if (!topics.has(topic) && topics.size < TOPICS_MAX) topics.set(topic, new Readings());
     topics.get(topic)?.take(message);
     isCut ||= !topics.has(topic);
-    isChanged = true;
   };
   const { list, filter, more, draw: drawTable } = valuesTable(topics, () => isCut);
   const trouble = make('div');

@@ -13,9 +13,9 @@ import { choice, field, form, mistake, segments } from './form.js';
 import { newPassword } from './password.js';
 import { createResource, usernameField } from './username.js';
 
-/** Creates a device that logs in by password, or by certificate if there is one. */
-export async function createDevice({ registryId, name, username, deviceType, certificate }) {
-  const password = certificate ? undefined : newPassword();
+/** Creates a device that logs in by the generated password, or by certificate if there is one. */
+export async function createDevice({ registryId, name, username, deviceType, certificate }, generated) {
+  const password = certificate ? undefined : generated;
   const certificates = certificate ? [{ certificateData: certificatesOf(certificate) }] : undefined;
   const values = { registryId, name, username, deviceType, generatedPassword: password, certificates };
   const device = await createResource(KINDS.device.path, values);
@@ -23,7 +23,7 @@ export async function createDevice({ registryId, name, username, deviceType, cer
 }
 
 /** The dialog. What is known already, such as the certificate of a refused client, is filled in. */
-export async function newDevice({ registryId, name = '', username = '', certificate = '' } = {}) {
+export async function newDevice({ registryId, name = '', username = '', certificate = '', created } = {}) {
   const registries = (await spaces('registry')).filter(({ id }) => mayEdit(id));
   const closed = new AbortController();
   const dialog = openDialog(
@@ -42,6 +42,7 @@ export async function newDevice({ registryId, name = '', username = '', certific
           dialog.querySelector('h2').textContent = t('new_device.made', { name: nameOf(made.device) });
           fill(place, success(made, closed.signal));
           dialog.querySelector('h2').focus();
+          created?.();
         }),
       );
     },
@@ -53,6 +54,7 @@ export async function newDevice({ registryId, name = '', username = '', certific
 function deviceForm({ registries, registryId, name, username, certificate }, close, made) {
   const byCertificate = certificateField(certificate);
   byCertificate.hidden = !certificate;
+  const password = newPassword();
   const wayIn = segments({
     label: t('new_device.login'),
     value: certificate ? 'certificate' : 'password',
@@ -70,13 +72,12 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
       cancel: close,
       act: async (values) => {
         if (!byCertificate.hidden && !values.certificate.trim()) throw mistake('certificate', t('certificate.missing'));
+        const device = { ...values, certificate: byCertificate.hidden ? '' : values.certificate };
         made(
-          await createDevice({ ...values, certificate: byCertificate.hidden ? '' : values.certificate }).catch(
-            (error) => {
-              for (const each of error.fields ?? []) each.field = each.field.replace(/^certificates.*/, 'certificate');
-              throw error;
-            },
-          ),
+          await createDevice(device, password).catch((error) => {
+            for (const each of error.fields ?? []) each.field = each.field.replace(/^certificates.*/, 'certificate');
+            throw error;
+          }),
         );
       },
     },
@@ -87,7 +88,7 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
       hint: t('new_device.registry_hint'),
       control: choice(
         registries.map((each) => [each.id, nameWithFolder(each)]),
-        registryId || registries[0].id,
+        (registries.find(({ id }) => id === registryId) ?? registries[0]).id,
       ),
     }),
     field({

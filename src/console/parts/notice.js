@@ -14,7 +14,17 @@ export function failure(error) {
     503: 'error.advice_busy',
   };
   const key = error.reason === 'TOPIC_NOT_ALLOWED' ? 'error.advice_topic' : advice[error.status];
+  if (error.isUnknown) return make('p.warning', { role: 'alert' }, errorText(error));
   return make('p.failure', { role: 'alert' }, error.message, key && ` ${t(key)}`);
+}
+
+/**
+ * An error on one line.
+ * @param {Error & {isUnknown?: boolean, isRepeatable?: boolean}} error
+ */
+export function errorText({ message, isUnknown, isRepeatable }) {
+  const reason = message.replace(/\.$/, '').replace(/^./, (letter) => letter.toLowerCase());
+  return isUnknown ? t(isRepeatable ? 'change.unknown_repeatable' : 'change.unknown', { reason }) : message;
 }
 
 /** A section of a page: if it cannot be read, the others are still there. What the role does not allow is left out. */
@@ -28,7 +38,8 @@ export const section = (content) =>
 /** Says for a moment what was done. */
 export function say(text) {
   const node = make('p', text);
-  announcer().append(node);
+  // Later, because a dialog that is about to close would take the text with it.
+  setTimeout(() => announcer().append(node));
   setTimeout(() => node.remove(), 4000);
 }
 

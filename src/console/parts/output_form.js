@@ -44,6 +44,8 @@ function targetInputs(inputs) {
   /** @param {string} target */
   const ca = (target) => inputs.text(`${target}.tls.ca.pem`, { label: t('editor.ca'), hint: t('editor.ca_hint') }, 2);
   const payload = { label: t('editor.payload'), hint: t('editor.payload_hint'), example: 'json.object' };
+  const headers = Object.keys(inputs.remaining.http?.headers ?? {});
+  const authorization = headers.find((name) => name.toLowerCase() === 'authorization') ?? 'Authorization';
   const mechanisms = ['plain', 'scram-sha-256', 'scram-sha-512'];
   return {
     http: [
@@ -51,7 +53,7 @@ function targetInputs(inputs) {
       inputs.secret('http.secretUrl', { label: t('editor.secret_url'), hint: t('editor.secret_url_hint') }),
       inputs.select('http.method', { label: t('editor.method') }, ['POST', 'PUT', 'PATCH']),
       inputs.select('http.body', { label: t('editor.body') }, ['single', 'array', 'lines']),
-      inputs.secret('http.headers.Authorization', { label: t('editor.authorization'), example: 'Bearer …' }),
+      inputs.secret(`http.headers.${authorization}`, { label: t('editor.authorization'), example: 'Bearer …' }),
       inputs.secret('http.signingKey', { label: t('editor.signing_key'), example: 'whsec_…' }),
       ca('http'),
     ],
@@ -187,7 +189,7 @@ export function outputForm(stored) {
   };
 
   /**
-   * Assigns an error of the server to the input that it is about.
+   * Assigns an error of the server to the inputs that it is about.
    * @param {{field: string, description: string}} violation
    * @param {string} message names the setting as well
    */
@@ -196,7 +198,9 @@ export function outputForm(stored) {
     const input = visible().find(({ path }) => key.startsWith(`${path}.`) || key === path.replace(/pem$/, ''));
     if (!input) return violation.field === kind.value ? { ...violation, field: 'target' } : violation;
     const description = input.path === violation.field ? violation.description : message;
-    return { field: inputName(input.path), description };
+    // The server names only the first secret that a new address needs again.
+    const meant = input.isKept?.() ? visible().filter((each) => each.isKept?.()) : [input];
+    return meant.map(({ path }) => ({ field: inputName(path), description }));
   };
 
   return {

@@ -13,6 +13,7 @@ import { pairs } from './pairs.js';
  * @property {string} path
  * @property {HTMLElement} node
  * @property {() => unknown} read gives the value or a promise of it; `undefined` leaves the setting out
+ * @property {() => boolean} [isKept] whether a secret keeps its stored value
  */
 /** @typedef {{label: string, hint?: string, example?: string}} Texts */
 
@@ -133,17 +134,20 @@ export class Inputs {
    * @returns {Input}
    */
   secret(path, texts) {
-    const isStored = Boolean(take(this.remaining, path));
+    const stored = take(this.remaining, path);
+    const isStored = Boolean(stored);
     const placeholder = isStored ? t('editor.secret_kept') : texts.example;
     const control = make('input', { type: 'password', autocomplete: 'new-password', placeholder });
     const remove = make('input', { type: 'checkbox' });
     const node = labelled(path, texts, control);
     if (isStored) control.after(make('label.check', remove, t('editor.secret_remove')));
+    const isKept = () => isObject(stored) && !control.value && !remove.checked;
     const read = () => {
       if (control.value) return { value: control.value };
-      return isStored && !remove.checked ? { keep: true } : undefined;
+      // A header may be stored as plain text.
+      return isKept() ? { keep: true } : remove.checked ? undefined : stored;
     };
-    return { path, node, read };
+    return { path, node, read, isKept };
   }
 
   /**

@@ -1,6 +1,6 @@
 // Two ways to try an output without sending anything: whether its target is ready, and what it makes of a message.
 
-import { change } from '../api.js';
+import { trial } from '../api.js';
 import { encodedText } from '../bytes.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
@@ -30,7 +30,7 @@ export function testOutput(output) {
   const place = make('div', { role: 'status' }, make('p.waiting', make('span.pulse'), t('output.testing')));
   const content = make('div.stack.output', make('p.soft', t('output.test_text')), place);
   openDialog(t('output.test_title', { name: output.name }), () => content, { wide: true });
-  change('POST', `${outputPath(output)}:test`, {}, {})
+  trial(`${outputPath(output)}:test`, {})
     .then(({ nodes }) => fill(place, make('ul.rows', nodes.map(nodeRow))))
     .catch((error) => fill(place, failure(error)));
 }
@@ -55,7 +55,7 @@ export function previewOutput(output) {
   const act = async ({ topic, publisher, payload }) => {
     place.replaceChildren();
     const message = { topic, publisher: publisher.trim(), payload: encodedText(payload) };
-    fill(place, previewResult(await change('POST', `${outputPath(output)}:preview`, message, {})));
+    fill(place, previewResult(await trial(`${outputPath(output)}:preview`, message)));
   };
   const topic = make('input', {
     type: 'text',

@@ -3,7 +3,7 @@
 import { get, staleSince } from '../api.js';
 import { folderOf } from '../caller.js';
 import { make } from '../dom.js';
-import { duration } from '../format.js';
+import { duration, number } from '../format.js';
 import { isOutdated } from '../freshness.js';
 import { knows, t } from '../i18n.js';
 import { link } from '../router.js';
@@ -90,11 +90,30 @@ export const spaceOf = ({ spaceId, spaceName }) => spaceName || spaceId;
 const ownerOf = ({ spaceId: id, spaceName: name }) => nameWithFolder({ id, name, folderId: folderOf(id) });
 
 /**
+ * Whether the figures of the queue cover all partitions.
+ * @param {Status} status
+ */
+export const isComplete = ({ silentPartitions }) => silentPartitions.length === 0;
+
+/**
+ * A count from the partitions. It is only a lower bound if some did not respond.
+ * @param {Status} status
+ * @param {number} count
+ */
+export function queueFigure(status, count) {
+  if (isComplete(status)) return number(count);
+  return count > 0 ? `≥ ${number(count)}` : t('unknown');
+}
+
+/**
  * An output that sends may still need a look, so complaints take its green away.
  * @param {Status} status
  */
-export function stateOf({ state, complaints }) {
-  if (isOutdated) return make('span', make('span.dot.off'), t('unknown'));
+export function stateOf(status) {
+  const { state, complaints } = status;
+  // The state `ok` only means that no node has reported a problem.
+  const isUnknown = state === 'ok' && (Boolean(staleSince) || !isComplete(status));
+  if (isOutdated || isUnknown) return make('span', make('span.dot.off'), t('unknown'));
   const colour = state === 'ok' && complaints.length > 0 ? 'warn' : (COLOURS[state] ?? 'off');
   const key = `output.state.${state}`;
   return make('span', make(`span.dot.${colour}`), knows(key) ? t(key) : state);
@@ -125,13 +144,18 @@ export function complaintText(complaint) {
 }
 
 /**
- * What `rookery status` says of outputs.
+ * What `rookery status` says of outputs, and the outputs that are failing now.
  * @param {Listed} listed
  * @returns {Trouble[]}
  */
 export function outputTroubles({ outputs, unservedExports }) {
+  /** @param {Status} status */
+  const textsOf = ({ state, problem, complaints }) => [
+    ...(state === 'retrying' ? [t('output.failing', { problem: problem.replace(/\.$/, '') })] : []),
+    ...complaints.map(complaintText),
+  ];
   const complaints = outputs.flatMap((output) =>
-    output.status.complaints.map(complaintText).map((complaint) => ({
+    textsOf(output.status).map((complaint) => ({
       text: t('output.complaint', { name: output.name, space: ownerOf(output), complaint }),
       href: outputLink(output),
     })),

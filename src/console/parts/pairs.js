@@ -12,6 +12,11 @@ import { icon } from './icons.js';
 export function pairs({ legend, name, hint, names, values: pairLabels, entries, add }) {
   const rows = make('div.pairs');
   const shown = new Map();
+  const removeRow = (row) => {
+    row.remove();
+    // A preview of the form must follow.
+    rows.dispatchEvent(new Event('input', { bubbles: true }));
+  };
   const addRow = (key = '', value = '') => {
     const row = make(
       'div.pair',
@@ -31,7 +36,7 @@ export function pairs({ legend, name, hint, names, values: pairLabels, entries, 
         autocomplete: 'off',
         spellcheck: 'false',
       }),
-      make('button.quiet', { 'aria-label': t('remove'), onclick: () => row.remove() }, icon('close')),
+      make('button.quiet', { 'aria-label': t('remove'), onclick: () => removeRow(row) }, icon('close')),
     );
     row.querySelectorAll('input').forEach((input, at) => shown.set(input, { as: input.value, text: [key, value][at] }));
     rows.append(row);

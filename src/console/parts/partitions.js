@@ -6,7 +6,7 @@ import { isOutdated } from '../freshness.js';
 import { knows, t } from '../i18n.js';
 import { table } from './table.js';
 
-/** @typedef {{partitions: number, survivesNodeLosses: number, offlineSessions: number}} Health */
+/** @typedef {{partitions: number, leaderless: number, survivesNodeLosses: number, offlineSessions: number}} Health */
 
 /**
  * @typedef {object} Partition
@@ -38,7 +38,8 @@ export function partitionCard() {
     if (!health) return void place.replaceChildren();
     const n = health.survivesNodeLosses;
     const survives = n > 0 ? t('partitions.survive', { n }) : t('partitions.no_spare');
-    fill(sentence, !isOutdated && survives, ' ', t('partitions.offline', { n: health.offlineSessions }));
+    const stopped = health.leaderless > 0 && t('partitions.stopped', { n: health.leaderless, all: health.partitions });
+    fill(sentence, !isOutdated && (stopped || survives), ' ', t('partitions.offline', { n: health.offlineSessions }));
     fill(list, table(t('partitions.list'), columns(partitions), partitions));
     if (!card.isConnected) {
       details.open = partitions.some(({ state }) => state !== 'ok');

@@ -72,7 +72,7 @@ export function messageDetails(message) {
         ['Client ID', message.clientId],
         [t(message.retain ? 'message.published' : 'message.received'), message.at && exact(message.at)],
         [t('message.size'), bytes(data.length)],
-        ['QoS', String(message.qos)],
+        ['QoS', message.qos?.toString()],
         [t('message.retained'), message.retain && t('yes')],
         [t('message.content_type'), message.contentType],
         [t('message.response_topic'), message.responseTopic],

@@ -1,9 +1,17 @@
 // Repeats what a page shows: gently, and only while somebody can see it.
 
+import { events } from '../api.js';
 import { freshness, tracked } from '../freshness.js';
 import { saveViewState } from './view_state.js';
 
 const RETRY_S = 5;
+
+// A change with an unknown outcome ends the pauses of all polls, so that the page shows whether it was made.
+let reload = new AbortController();
+events.addEventListener('unknown', () => {
+  reload.abort();
+  reload = new AbortController();
+});
 
 /** Waits so long, or until the signal ends. */
 export function pause(seconds, signal) {
@@ -40,7 +48,7 @@ export async function poll(seconds, signal, read) {
   const refresh = tracked(read, signal);
   let hasSucceeded = true;
   for (;;) {
-    await pause(hasSucceeded ? seconds : Math.min(seconds, RETRY_S), signal);
+    await pause(hasSucceeded ? seconds : Math.min(seconds, RETRY_S), AbortSignal.any([signal, reload.signal]));
     await visible(signal);
     if (signal.aborted) return;
     hasSucceeded = await refresh();

@@ -6,11 +6,12 @@ import { fill, make } from '../dom.js';
 import { bytes, number, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
 import { pageOf } from '../kinds.js';
+import { performing } from './action.js';
 import { clientQuery, hasClientPart, sessionPage } from './client_search.js';
 import { ask, openDialog } from './dialog.js';
-import { folderNote } from './folders.js';
+import { folderRemark } from './folders.js';
 import { namedTopic, visibleTopic } from './names.js';
-import { failure } from './notice.js';
+import { failure, say } from './notice.js';
 import { messageDetails, preview } from './payload.js';
 import { live } from './poll.js';
 import { subscriptionsButton } from './session_rows.js';
@@ -68,21 +69,20 @@ export async function findKept(view, { entityId, search = '', pageToken }, signa
 export function keptTable(view, { sessions, groups, hasMore, silent, isStale }, isSearch, refresh) {
   /** @type {(read: (queue: Queue) => string | Node) => (session: Session) => string | Node} */
   const ofQueue = (read) => (session) => (session.persistence.queue ? read(session.persistence.queue) : '–');
-  /** @type {{title: string, kind?: string, cell: (session: Session) => unknown}[]} */
+  /** @type {(false | {title: string, kind?: string, cell: (session: Session) => unknown})[]} */
   const columns = [
     {
       title: t('sessions.client'),
       kind: 'main',
-      cell: ({ entityType, entityId, entityName, spaceId }) => [
+      cell: ({ entityType, entityId, entityName, spaceId, clientId }) => [
         make('a', { href: pageOf(entityType, entityId) }, entityName || entityId),
-        folderNote(spaceId),
+        make('p.soft', { title: 'Client ID' }, clientId, folderRemark(spaceId)),
       ],
     },
-    { title: 'Client ID', cell: ({ clientId }) => make('code.cut', clientId) },
     { title: t('sessions.messages'), kind: 'number', cell: ofQueue((queue) => number(queue.messages)) },
     { title: t('message.size'), kind: 'number', cell: ofQueue((queue) => bytes(queue.bytes)) },
     { title: t('queue.dropped'), kind: 'number', cell: ofQueue((queue) => number(queue.dropped)) },
-    { title: t('queue.oldest'), kind: 'wide', cell: ofQueue((queue) => when(queue.oldestAt)) },
+    view === 'queues' && { title: t('queue.oldest'), kind: 'wide', cell: ofQueue((queue) => when(queue.oldestAt)) },
     { title: t('queue.left'), cell: ({ persistence }) => when(persistence.offlineSince, activity(persistence.queue)) },
     { title: t('queue.expires'), kind: 'wide', cell: ({ persistence }) => when(persistence.expiresAt) },
   ];
@@ -92,7 +92,8 @@ export function keptTable(view, { sessions, groups, hasMore, silent, isStale }, 
   const isEmpty = !silent.length && !groups.length;
   return [
     isStale && make('p.warning', t('sessions.stale')),
-    sessions.length > 0 ? table(t(`sessions.view.${view}`), columns, sessions) : isEmpty && empty(nothing, ''),
+    sessions.length > 0 && make('div.sessions', table(t(`sessions.view.${view}`), columns.filter(Boolean), sessions)),
+    !sessions.length && isEmpty && empty(nothing, ''),
     hasMore && make('p.hint', t('sessions.more', { n: SHOWN })),
     silence(silent),
   ];
@@ -183,17 +184,36 @@ function keptRow(session, refresh) {
  * @param {Refresh} refresh
  */
 function actions(session, refresh) {
-  const { clientId: client, spaceId, persistence } = session;
-  const texts = { peek: t('queue.peek_title', { client }), purge: t('queue.purge_text', { client }) };
+  const { spaceId, persistence } = session;
   return make(
     'div.actions',
     persistence.queue && button(persistence.sessionId, t('queue.totals'), () => showTotals(persistence.queue)),
-    queueButtons({ id: persistence.sessionId, spaceId, queue: persistence.queue }, texts, refresh),
+    sessionQueueButtons(session, refresh),
     mayEndSessions(spaceId) && deleteButton(session, refresh),
   );
 }
 
-/** @type {(id: string, text: string, onclick: () => void) => HTMLElement} */
+/**
+ * Two identities can use the same client ID.
+ * @param {Session} session
+ */
+const clientOf = ({ clientId, entityName, entityId }) =>
+  t('session.client', { clientId, name: entityName || entityId });
+
+/**
+ * @param {Session} session
+ * @param {Refresh} refresh
+ */
+export function sessionQueueButtons(session, refresh) {
+  const [client, { sessionId: id, queue }] = [clientOf(session), session.persistence];
+  const texts = { peek: t('queue.peek_title', { client }), purge: t('queue.purge_text', { client }) };
+  return queueButtons({ id, spaceId: session.spaceId, queue }, texts, refresh);
+}
+
+/** @param {Queue} [queue] */
+const lossText = (queue) => (queue ? t('queue.loss', { n: queue.messages }) : t('queue.loss_unknown'));
+
+/** @type {(id: string, text: string, onclick: (event: MouseEvent) => void) => HTMLElement} */
 const button = (id, text, onclick) => make('button.button.small', { onclick, 'data-key': id }, text);
 
 /**
@@ -215,7 +235,8 @@ const afterQuestion = (id, path, question, refresh) =>
 export function queueButtons({ id, spaceId, queue }, texts, refresh) {
   if (!queue?.messages) return [];
   const path = `/rookery/v1/queues/${encodeURIComponent(id)}`;
-  const question = { title: t('queue.purge_title'), text: texts.purge, action: t('queue.purge'), spaceId };
+  const text = `${lossText(queue)} ${texts.purge}`;
+  const question = { title: t('queue.purge_title'), text, action: t('queue.purge'), spaceId };
   const show = () => peek(path, texts.peek, queue.messages, spaceId, refresh);
   return [
     mayReadMessages(spaceId) && button(id, t('queue.peek'), show),
@@ -227,10 +248,19 @@ export function queueButtons({ id, spaceId, queue }, texts, refresh) {
  * @param {Session} session
  * @param {Refresh} refresh
  */
-export function deleteButton({ clientId: client, spaceId, persistence: { sessionId } }, refresh) {
-  const text = t('session.delete_text', { client });
-  const question = { title: t('session.delete_title'), text, action: t('session.delete'), spaceId };
-  return afterQuestion(sessionId, `/rookery/v1/sessions/${encodeURIComponent(sessionId)}:delete`, question, refresh);
+export function deleteButton(session, refresh) {
+  const { spaceId, persistence } = session;
+  const path = `/rookery/v1/sessions/${encodeURIComponent(persistence.sessionId)}`;
+  const open = async () => {
+    const { session: latest, sharedMessages: n } = await get(path);
+    const text = `${t('session.delete_text', { client: clientOf(session) })} ${lossText(latest.persistence.queue)}`;
+    // The server refuses to discard the messages of a shared subscription that the user was not told of.
+    const discard = n !== 0;
+    const details = discard && make('p.warning', n ? t('session.last_member', { n }) : t('session.maybe_last_member'));
+    const act = () => change('POST', `${path}:delete`, undefined, { discard }).then(refresh);
+    ask({ title: t('session.delete_title'), text, details, action: t('session.delete'), spaceId, act });
+  };
+  return button(persistence.sessionId, t('session.delete'), performing(open, (error) => say(error.message)));
 }
 
 /**

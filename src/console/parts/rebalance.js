@@ -1,47 +1,58 @@
 // Spreads clients evenly over the nodes, as `rookery cluster rebalance` does with its defaults.
 
-import { change } from '../api.js';
+import { change, get } from '../api.js';
 import { mayAdminister } from '../caller.js';
 import { make } from '../dom.js';
 import { byName, isServing } from '../health.js';
 import { t } from '../i18n.js';
-import { ask } from './dialog.js';
-import { say } from './notice.js';
+import { performing } from './action.js';
+import { ask, openDialog } from './dialog.js';
+import { errorText, say } from './notice.js';
 
 const TOLERANCE_PERCENT = 5;
 const SESSIONS_PER_SECOND = 50;
 
 /** @typedef {{name: string, state: string, sessions: number}} ClusterNode */
-/** @typedef {{name: string, excess: number}} Surplus */
+/** @typedef {{name: string, toMove: number}} Share */
 
 /**
- * The serving nodes that have more than their share of the sessions.
+ * Whether a serving node has more than its share of the sessions. The plan itself takes a scan of all sessions.
  * @param {ClusterNode[]} nodes
- * @returns {Surplus[]}
  */
-function surpluses(nodes) {
-  /** @type {ClusterNode[]} */
-  const serving = byName(nodes).filter(isServing);
-  const share = Math.ceil(serving.reduce((sum, { sessions }) => sum + sessions, 0) / serving.length);
-  const limit = share + Math.floor((share * TOLERANCE_PERCENT) / 100);
-  const crowded = serving.filter(({ sessions }) => sessions > limit);
-  return crowded.map(({ name, sessions }) => ({ name, excess: sessions - share }));
+function isUneven(nodes) {
+  const counts = nodes.filter(isServing).map(({ sessions }) => sessions);
+  const share = Math.ceil(counts.reduce((sum, count) => sum + count, 0) / counts.length);
+  return counts.some((count) => count > share + Math.floor((share * TOLERANCE_PERCENT) / 100));
 }
 
-/** @param {Surplus[]} plan */
-function rebalance(plan) {
-  const pending = [...plan];
-  const act = async () => {
-    // After a failure, another press continues with the node that failed.
-    for (; pending.length; pending.shift()) {
-      const body = { sessions: pending[0].excess, sessionsPerSecond: SESSIONS_PER_SECOND };
-      await change('POST', `/rookery/v1/nodes/${encodeURIComponent(pending[0].name)}:shed`, body);
-    }
-    say(t('rebalance.started'));
-  };
-  const nodes = plan.map(({ name, excess }) => t('rebalance.of_node', { name, count: excess })).join(', ');
+/** @returns {Promise<Share[]>} the nodes that have clients to disconnect */
+async function readPlan() {
+  /** @type {{nodes: Share[]}} */
+  const { nodes } = await get('/rookery/v1/rebalancePlan', { tolerancePercent: TOLERANCE_PERCENT });
+  return byName(nodes).filter(({ toMove }) => toMove > 0);
+}
+
+/**
+ * The dialog may be old, so this follows a fresh plan, but disconnects no more clients than the user has confirmed.
+ * @param {Share[]} confirmed
+ */
+async function shed(confirmed) {
+  let n = 0;
+  for (const { name, toMove } of await readPlan()) {
+    const sessions = Math.min(toMove, confirmed.find((each) => each.name === name)?.toMove ?? 0);
+    if (!sessions) continue;
+    const body = { sessions, sessionsPerSecond: SESSIONS_PER_SECOND };
+    n += (await change('POST', `/rookery/v1/nodes/${encodeURIComponent(name)}:shed`, body)).sessions;
+  }
+  say(n > 0 ? t('rebalance.started', { n }) : t('rebalance.even'));
+}
+
+async function rebalance() {
+  const plan = await readPlan();
+  if (!plan.length) return openDialog(t('rebalance'), () => make('p', t('rebalance.nothing')));
+  const nodes = plan.map(({ name, toMove }) => t('rebalance.of_node', { name, count: toMove })).join(', ');
   const text = t('rebalance.text', { nodes, rate: SESSIONS_PER_SECOND });
-  ask({ title: t('rebalance.title'), text, action: t('rebalance'), act });
+  return ask({ title: t('rebalance.title'), text, action: t('rebalance'), act: () => shed(plan) });
 }
 
 /**
@@ -49,8 +60,7 @@ function rebalance(plan) {
  * @param {ClusterNode[]} nodes
  */
 export function rebalanceHint(nodes) {
-  const plan = surpluses(nodes);
-  const onclick = () => rebalance(plan);
+  const onclick = performing(rebalance, (error) => say(errorText(error)));
   const button = mayAdminister() && make('button.button.small', { onclick, 'data-key': 'rebalance' }, t('rebalance'));
-  return plan.length > 0 && make('div.bar.uneven', make('span.soft', t('rebalance.uneven')), button);
+  return isUneven(nodes) && make('div.bar.uneven', make('span.soft', t('rebalance.uneven')), button);
 }

@@ -1,6 +1,6 @@
 // The certificate revocation lists (CRLs) of a CA.
 
-import { change } from '../api.js';
+import { change, trial } from '../api.js';
 import { encoded, encodedText } from '../bytes.js';
 import { make } from '../dom.js';
 import { when } from '../format.js';
@@ -61,15 +61,14 @@ export function uploadCrl(authorityPath, stored) {
   const store = async (crl) => {
     await change('POST', path, { crl });
     await stored();
-    // When the dialog is gone.
-    setTimeout(() => say(t('crl.done')));
+    say(t('crl.done'));
   };
   /** @param {() => void} close */
   const build = (close) => {
     const act = async () => {
       const crl = await file.read();
       if (!crl) throw mistake('crl', t('crl.missing'));
-      const plan = await change('POST', path, { crl, dryRun: true });
+      const plan = await trial(path, { crl, dryRun: true });
       const effect = t('crl.effect', {
         revoked: plan.newRevocations,
         held: plan.newHolds,

@@ -1,13 +1,14 @@
 // The dialog that starts a rollout: a form, and then a dry run that shows how many devices match.
 
-import { exchange, get } from '../api.js';
+import { changeOnce, get, trial } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { written } from '../json.js';
+import { GENERATED_ID_PART_MIN } from './device_lookup.js';
 import { openDialog } from './dialog.js';
 import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake, segments } from './form.js';
-import { obstacles, rolloutLink, rolloutPath, waveList } from './rollouts.js';
+import { obstacles, rolloutLink, rolloutNames, rolloutPath, waveList } from './rollouts.js';
 import { typedObject } from './twin.js';
 
 /** @typedef {import('./rollouts.js').Rollout} Rollout */
@@ -21,8 +22,6 @@ import { typedObject } from './twin.js';
 
 // The server's defaults, shown as placeholders.
 const LIMITS = { timeout: '1h', watch: '10m', failuresMax: '1%', parallel: '1000', expires: '30d' };
-// As in the server's search, a shorter term does not match a generated ID.
-const GENERATED_ID_PART_MIN = 8;
 const HAS_GENERATED_ID = 'device.id.startsWith("are") && size(device.id) == 20';
 const CONDITIONS = { doneWhen: 'state.firmware == "2.1"', failedWhen: 'state.rejected == "2.1"' };
 
@@ -181,16 +180,15 @@ export function newRollout(registries, search, preset = { values: {} }) {
     // With a name, repeating a request that got no answer cannot start a second rollout.
     if (!name) throw mistake('name', t('rollout.no_name'));
     const request = new Map().set('name', name).set('spec', specOf(values, preset.command));
-    /** @type {(dryRun: boolean) => Promise<Rollout>} */
-    const send = async (dryRun) =>
-      JSON.parse(await exchange('POST', rolloutPath(registryId), { body: written(request.set('dryRun', dryRun)) }));
+    // The server would answer with the existing rollout, as if it were new.
+    if ((await rolloutNames(registryId)).includes(name)) throw mistake('name', t('rollout.name_taken'));
     const start = async () => {
-      await send(false);
+      await changeOnce(rolloutPath(registryId), written(request));
       location.hash = rolloutLink(registryId, name);
     };
     const back = () => fill(place, editor).querySelector('input').focus();
     if (values.where.trim() === expressionOf(search)) await rejectHiddenDevices(search, registryId);
-    const plan = await send(true);
+    const plan = await trial(rolloutPath(registryId), written(new Map(request).set('dryRun', true)));
     const found = isFromSearch ? await totalOf(search, registryId) : undefined;
     const registry = nameWithFolder(registries.find(({ id }) => id === registryId));
     fill(place, confirmation(plan, { registry, found }, start, back));

@@ -1,5 +1,6 @@
 // What the rollout pages share: the API's types and paths, state labels, and progress bars.
 
+import { get } from '../api.js';
 import { drawing, make } from '../dom.js';
 import { number } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
@@ -41,6 +42,10 @@ export const rolloutPath = (registryId, name) =>
 
 /** @type {(registryId: string, name: string) => string} */
 export const rolloutLink = (registryId, name) => link(`rollouts/${registryId}/${name}`);
+
+/** @type {(registryId: string) => Promise<string[]>} */
+export const rolloutNames = async (registryId) =>
+  (await get(rolloutPath(registryId))).rollouts.map((/** @type {Rollout} */ { name }) => name);
 
 /**
  * A warning that links to the rollouts that it names. Nothing if there are none.

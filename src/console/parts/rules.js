@@ -35,8 +35,9 @@ function placeOf(rule, all) {
   return place;
 }
 
-/** Adds a rule to those that there are. */
-export const addRule = (registryId, rule) => changeRules(registryId, (all) => [...all, rule]);
+/** Opens the editor with a suggested rule, which the user may change before it is added. */
+export const proposeRule = (registryId, rule, added) =>
+  edit(registryId, rule, (edited) => changeRules(registryId, (all) => [...all, edited]).then(added));
 
 const EXCEPT = '{except}';
 
@@ -105,9 +106,7 @@ export async function rules(registryId, signal) {
     });
   const refresh = await live(EVERY_S, signal, () => get(pathOfRules(registryId), {}, signal), draw);
   const add = () =>
-    edit(registryId, { devices: {}, publish: ['dt/{name}/#'], subscribe: ['cmd/{name}/#'], note: '' }, (next) =>
-      save((all) => [...all, next]),
-    );
+    edit(registryId, { devices: {}, publish: [], subscribe: [], note: '' }, (next) => save((all) => [...all, next]));
   return make(
     'section.card',
     make('h2', t('rules')),
@@ -124,8 +123,9 @@ function expanded(pattern, device) {
   let isWhole = true;
   const text = pattern.replace(/\{([^}]*)\}/g, (placeholder, key) => {
     if (['except', 'listed', 'client_id'].includes(key)) return placeholder;
-    const value = ['id', 'name', 'type'].includes(key) ? device[key] : device.labels[key.replace(/^label\./, '')];
-    isWhole &&= PLAIN.test(value ?? '');
+    const label = key.startsWith('label.') && Object.hasOwn(device.labels, key.slice(6)) && device.labels[key.slice(6)];
+    const value = ['id', 'name', 'type'].includes(key) ? device[key] : label || '';
+    isWhole &&= PLAIN.test(value);
     return value;
   });
   return isWhole ? text : undefined;
@@ -142,8 +142,9 @@ async function edit(registryId, rule, save) {
   openDialog(
     t('rules.edit'),
     (close) => {
-      const area = (patterns) => make('textarea', { rows: '3', spellcheck: 'false', value: patterns.join('\n') });
-      const [publish, subscribe] = [area(rule.publish), area(rule.subscribe)];
+      const area = (patterns, placeholder) =>
+        make('textarea', { rows: '3', spellcheck: 'false', value: patterns.join('\n'), placeholder });
+      const [publish, subscribe] = [area(rule.publish, 'dt/{name}/#'), area(rule.subscribe, 'cmd/{name}/#')];
       const who = pairs({
         legend: t('rules.devices'),
         name: 'devices',
@@ -200,6 +201,8 @@ function example(devices, read) {
   );
   const draw = () => {
     const [device, rule] = [devices.find(({ id }) => id === select.value), read()];
+    const key = Object.keys(rule.devices).find((each) => !/^(id|name|type|label\..+)$/.test(each));
+    if (key) return fill(result, make('p.warning', t('rules.unknown_key', { key })));
     const selector = Object.entries({ type: 'device', ...rule.devices });
     const concerned = selector.every(([key, value]) => expanded(`{${key}}`, device) === value);
     const topics = (entries) => {
@@ -209,7 +212,7 @@ function example(devices, read) {
       return granted.every(isException) ? [] : granted;
     };
     const [publish, subscribe] = [topics(rule.publish), topics(rule.subscribe)];
-    fill(
+    return fill(
       result,
       publish.length > 0 && make('p', t('rules.publish'), list(publish)),
       subscribe.length > 0 && make('p', t('rules.subscribe'), list(subscribe)),

@@ -1,6 +1,6 @@
 // Devices that somebody has ticked, on whichever page of the list, and what can be done with all of them.
 
-import { change } from '../api.js';
+import { change, changeOnce } from '../api.js';
 import { folderOf, mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
@@ -45,7 +45,7 @@ const ACTIONS = {
   },
   command: {
     fields: commandFields,
-    prepare: (values) => (device) => change('POST', commandsOf(device.id), commandRequest(values)),
+    prepare: (values) => (device) => changeOnce(commandsOf(device.id), commandRequest(values)),
   },
   twin: {
     fields: () => [
@@ -59,7 +59,7 @@ const ACTIONS = {
     ],
     prepare: ({ config, part }) => {
       const patch = typedObject(config);
-      return ({ id }) => patchTwin(id, part.trim(), patch).then(JSON.parse);
+      return ({ id }) => patchTwin(id, part.trim(), patch);
     },
   },
   resend: {
@@ -172,10 +172,13 @@ export class DeviceSelection {
       const [send, warnings] = [ACTIONS[key].prepare(values), new BatchWarnings()];
       /** @param {Device} device */
       const apply = async (device) => warnings.add(device, await send(device));
-      const done = await runBatch(place, devices, nameOf, apply, () => warnings.render());
-      // After a failure the rest stays ticked, for another attempt.
-      if (key === 'delete' || done.length < devices.length) this.set(done, false);
-      this.refresh();
+      /** @param {Device[]} done */
+      const ended = (done) => {
+        // After a failure the rest stays ticked, for another attempt.
+        if (key === 'delete' || done.length < devices.length) this.set(done, false);
+        this.refresh();
+      };
+      await runBatch(place, devices, nameOf, apply, { ended, warnings: () => warnings.render() });
     };
     const dialog = openDialog(
       `${action}: ${t('devices.count', { n: devices.length })}`,

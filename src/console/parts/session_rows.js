@@ -16,6 +16,12 @@ import { trafficFacts } from './traffic.js';
 const EVERY_S = 5;
 const SHOWN = 10;
 
+/** The messages of a persistent session wait in its queue, and those of other sessions in the node's memory. */
+function backlogText({ persistence }, queues) {
+  const count = persistence ? persistence.queue?.messages : queues?.queuedMessages;
+  return count === undefined ? t('unknown') : number(count);
+}
+
 /** A button that shows the subscriptions of a session, and what waits for its client. */
 export function subscriptionsButton({ id, clientId, subscriptions: n }) {
   const place = make('div.stack');
@@ -40,7 +46,7 @@ export function subscriptionsButton({ id, clientId, subscriptions: n }) {
         [t('session.last_will'), lastWill && [make('code', lastWill.topic), ` · QoS ${lastWill.qos}`]],
         ...trafficFacts(session.traffic),
         [t('group.in_flight'), queues && number(queues.inFlightMessages)],
-        [t('sessions.waiting'), queues && number(queues.queuedMessages)],
+        [t('sessions.waiting'), backlogText(session, queues)],
       ]),
     );
   const open = () => {

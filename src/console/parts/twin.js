@@ -6,6 +6,7 @@ import { fill, freshId, make } from '../dom.js';
 import { when } from '../format.js';
 import { pieces, t } from '../i18n.js';
 import { leaves, mergePatch, parse, written } from '../json.js';
+import { performing } from './action.js';
 import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
 import { failure, say } from './notice.js';
@@ -44,7 +45,7 @@ export function typedObject(text) {
  * @param {[string, unknown][]} more fields of the request
  */
 export const patchTwin = (id, part, config, more = []) =>
-  exchange('PATCH', pathOf(id), { query: { part }, body: written(new Map([['config', config], ...more])) });
+  change('PATCH', pathOf(id), written(new Map([['config', config], ...more])), { part });
 
 /**
  * Sends the stored config again. The response has the number of configs, which is 0 if none is stored.
@@ -115,7 +116,7 @@ export async function twinCard(device, signal) {
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
   const editButton = mayEdit() && make('button.button.small', { onclick: open }, t('twin.edit'));
-  const resend = () => resendTwin(device.id, part).then(sayResent, (error) => fill(warning, failure(error)));
+  const resend = performing(() => resendTwin(device.id, part).then(sayResent), warning);
   const resendButton = mayEdit() && make('button.button.small', { onclick: resend }, t('twin.resend'));
   const actions = make('div.actions', chooser, parts, resendButton, editButton);
   return make(
@@ -160,6 +161,19 @@ function comparison(twin) {
 }
 
 /**
+ * In a merge patch `null` removes a key, so it cannot be stored as the value of a new one.
+ * @param {unknown} before
+ * @param {JsonObject} patch
+ */
+function rejectNewNull(before, patch) {
+  for (const [key, value] of patch) {
+    const isNew = !(before instanceof Map && before.has(key));
+    if (value === null && isNew) throw mistake('config', t('twin.new_null', { key }));
+    if (value instanceof Map) rejectNewNull(before instanceof Map && before.get(key), value);
+  }
+}
+
+/**
  * The whole config is edited, and only what differs is sent: others may change other keys meanwhile.
  * @param {string} id
  * @param {string} part
@@ -182,13 +196,14 @@ async function edit(id, part, edited) {
   const build = (close) => {
     const act = async () => {
       const patch = mergePatch(before, typedObject(control.value));
+      rejectNewNull(before, patch);
       /** @type {[string, unknown][]} */
       const whole = [
         ['replace', true],
         ['ifVersion', twin.get('configVersion')],
       ];
-      const answer = patch.size || replaces ? await patchTwin(id, part, patch, replaces ? whole : []) : '{}';
-      const { overwrittenBy = [] } = JSON.parse(answer);
+      const answer = patch.size || replaces ? await patchTwin(id, part, patch, replaces ? whole : []) : {};
+      const { overwrittenBy = [] } = answer;
       close();
       if (!overwrittenBy.length) say(t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
       await edited(overwrittenBy);
