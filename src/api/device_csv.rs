@@ -107,7 +107,8 @@ fn response(table: DeviceTable<'_>) -> pb::ParseCsvResponse {
 }
 
 fn device<'a>(table: &DeviceTable<'a>, row: &DeviceRow<'a>) -> pb::CsvDevice {
-    let mut device = pb::CsvDevice { line: row.line as u32, ..Default::default() };
+    let mut device =
+        pb::CsvDevice { line: row.line as u32, disabled: table.is_disabled(row), ..Default::default() };
     for (field, cell) in table.cells(row) {
         let value = match field {
             Field::Id => &mut device.id,
