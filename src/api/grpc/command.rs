@@ -45,7 +45,11 @@ pub struct CommandApi {
 
 impl CommandApi {
     pub fn new(backend: Backend) -> Self {
-        Self { backend, waiting_calls: Semaphore::new(WAITING_CALLS_MAX), evaluations: Arc::new(Semaphore::new(SCANS_MAX)) }
+        Self {
+            backend,
+            waiting_calls: Semaphore::new(WAITING_CALLS_MAX),
+            evaluations: Arc::new(Semaphore::new(SCANS_MAX)),
+        }
     }
 
     /// Those of the named rollouts that have selected the device, or will. The command is already stored, so a failed
