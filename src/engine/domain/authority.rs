@@ -58,7 +58,7 @@ impl Authority {
         if self.admits_any { "any" } else { "listed" }
     }
 
-    /// Whether the CA also renews its certificates that were registered manually or imported. From format 7 on.
+    /// Whether the CA also renews its certificates that were registered manually or imported.
     pub fn renews_registered(&self) -> bool {
         self.renew_registered == Some(true)
     }

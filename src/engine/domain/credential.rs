@@ -84,7 +84,7 @@ pub struct Certificate {
     /// The certificates in the uploaded PEM text. They are returned byte for byte, because Terraform compares them.
     pub certificate_data: CertificateText,
     pub created_at: Timestamp,
-    /// The time of the last accepted CONNECT with this certificate. From format 3 on.
+    /// The time of the last accepted CONNECT with this certificate.
     pub last_used_at: Option<Timestamp>,
     /// The fields of a [`CertificateExpiry`], whose padding would not fit. They are derived from `certificate_data`, so
     /// snapshots and the state hash omit them.
@@ -157,7 +157,7 @@ pub enum CredentialReference {
     Password(PasswordId),
     /// An API token that acts on behalf of the registry or broker.
     Token(TokenId),
-    /// A JWT, or a password that an authentication service accepted. From format 4 on.
+    /// A JWT, or a password that an authentication service accepted.
     External(Arc<ExternalCredential>),
 }
 

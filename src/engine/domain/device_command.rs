@@ -154,7 +154,7 @@ pub struct MailboxCommand {
     pub status: CommandStatus,
     /// How many times the command was assigned to a connection.
     pub attempts: u32,
-    /// The limit on `attempts`; 0 for no limit. From format 4 on.
+    /// The limit on `attempts`; 0 for no limit.
     pub attempts_max: u32,
     /// The assigned connection, while a disconnect would still change the command's status.
     pub carrier: Option<CommandCarrier>,

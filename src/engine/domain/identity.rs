@@ -24,7 +24,7 @@ pub const AUTHENTICATORS_MAX: u64 = 64;
 pub const JWKS_BYTES_MAX: usize = 128 * 1024;
 /// The key of the OAuth client secret in [`IdentityEndpoint::secrets`].
 pub const CLIENT_SECRET: &str = "sso.client_secret";
-/// The key of an issuer's HMAC secret in [`IdentityEndpoint::secrets`]. From format 7 on.
+/// The key of an issuer's HMAC secret in [`IdentityEndpoint::secrets`].
 pub const SHARED_SECRET: &str = "shared_secret";
 
 /// The warning for an issuer that matches tokens without `aud`.
@@ -40,7 +40,7 @@ pub struct IdentityEndpoint {
     /// For an issuer it equals the `iss` claim, and with static keys it may be any text. Empty for the issuer of
     /// tokens without `iss`.
     pub url: SmolStr,
-    /// The full URL of an issuer's discovery document, if it is not below `url`. From format 5 on.
+    /// The full URL of an issuer's discovery document, if it is not below `url`.
     pub discovery_url: Option<SmolStr>,
     /// Certificates in PEM to trust instead of the system's CAs.
     pub ca: Option<String>,
@@ -140,7 +140,7 @@ pub enum BoundIdentity {
         name_claim: SmolStr,
         /// Label keys, each with the claim that supplies its value.
         labels_from: BTreeMap<SmolStr, SmolStr>,
-        /// The claims with the topic list. From format 10 on.
+        /// The claims with the topic list.
         topics_from: TopicSources,
     },
     /// The backend identity of a registry.
@@ -270,8 +270,8 @@ pub struct HttpAuthenticator {
     pub timeout_ms: u32,
     /// How long an `allow` is cached; 0 turns the cache off.
     pub cache_ms: u32,
-    /// Whether the status code alone decides. From format 7 on.
+    /// Whether the status code alone decides.
     pub is_status_only: bool,
-    /// The fields of the response with the topic list. From format 10 on.
+    /// The fields of the response with the topic list.
     pub topics_from: TopicSources,
 }

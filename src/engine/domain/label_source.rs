@@ -18,7 +18,6 @@ pub type LabelClaims = BTreeMap<SmolStr, Option<SmolStr>>;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct SessionClaims {
     pub labels: LabelClaims,
-    /// From format 10 on.
     pub topics: TopicList,
 }
 

@@ -27,7 +27,7 @@ pub enum Role {
     Editor,
     /// Has all permissions, including token management.
     Administrator,
-    /// Reads what a viewer reads, and messages. From format 7 on.
+    /// Reads what a viewer reads, and messages.
     Reader,
     /// A reader who can also send commands and configs to single devices.
     Operator,
@@ -160,11 +160,10 @@ pub struct ApiToken {
     pub created_at: Timestamp,
     /// The ID of the token that created this one; empty for the first token.
     pub created_by: SmolStr,
-    /// From format 3 on.
     pub expires_at: Option<Timestamp>,
-    /// Approximate. From format 3 on.
+    /// Approximate.
     pub last_used_at: Option<Timestamp>,
-    /// Set for a login and for the tokens that it creates. From format 4 on.
+    /// Set for a login and for the tokens that it creates.
     pub sso: Option<Arc<SsoOrigin>>,
 }
 

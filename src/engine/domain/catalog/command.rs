@@ -62,13 +62,13 @@ pub enum Command {
     SetPermanent(SetPermanent),
     /// Records when devices were last seen. Unknown devices are skipped.
     LastSeen(Vec<LastSeen>),
-    /// Advances the listening clock, or marks silent devices. From format 7 on.
+    /// Advances the listening clock, or marks silent devices.
     ChangeSilence(SilenceChange),
     /// Replaces the limits.
     SetLimits(CatalogLimits),
     /// Replaces only the named quotas, so that nodes which start together do not undo each other's changes.
     ChangeLimits(Box<CatalogLimits>, QuotaKeys),
-    /// Sets or removes quotas of a folder. From format 4 on.
+    /// Sets or removes quotas of a folder.
     ChangeQuotas(FolderId, QuotaChanges),
     /// Opens a session, taking over an older session with the same device and client ID (U-M6).
     OpenSession(OpenSession),
@@ -76,13 +76,13 @@ pub enum Command {
     CloseSession(CloseSession),
     /// Changes the subscriptions of a session.
     ChangeSubscriptions(ChangeSubscriptions),
-    /// Removes everything but certificates from certificate texts. From format 2 on.
+    /// Removes everything but certificates from certificate texts.
     CleanCertificates(CleanCertificates),
     /// Sets `strict` on the CAs with these key digests, unless they have a value for it. From format 11 on.
     DecideStrictness(Vec<([u8; 32], bool)>),
-    /// Creates or updates an entity to match a fleet file. From format 2 on.
+    /// Creates or updates an entity to match a fleet file.
     Put(Put),
-    /// A piece of a command that is too large for one entry. From format 3 on.
+    /// A piece of a command that is too large for one entry.
     Part(CommandPart),
     /// Ends a persistent session and its connection. This and all following commands need at least format 3.
     DeleteSession { id: SessionId },
@@ -92,17 +92,17 @@ pub enum Command {
     ChangeIdentity(IdentityChange),
     /// Changes a command for a device.
     ChangeMailbox(MailboxChange),
-    /// Changes a rollout. From format 5 on.
+    /// Changes a rollout.
     ChangeRollout(RolloutChange),
     /// Changes the CAs of a registry, or provisions a device.
     ChangeOnboarding(RegistryId, ProvisioningChange),
-    /// Changes what a CA's CRLs have stored. From format 10 on.
+    /// Changes what a CA's CRLs have stored.
     ChangeRevocations(RevocationChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
-    /// Publishes stored configs again, without changing them. From format 10 on.
+    /// Publishes stored configs again, without changing them.
     ResendConfigs(ConfigResend),
-    /// Removes operations of updates from the history, to free memory. From format 9 on.
+    /// Removes operations of updates from the history, to free memory.
     DiscardOperations(Vec<OperationId>),
     /// Records that a token was used. Ignored if the token is unknown.
     TokenUsed { id: TokenId, at: Timestamp },
@@ -111,17 +111,17 @@ pub enum Command {
         /// The time of the catalog's leader.
         now: Timestamp,
     },
-    /// Changes the periods that do not count toward expiry. From format 5 on.
+    /// Changes the periods that do not count toward expiry.
     ChangePauses(PauseChange),
     /// Records how far each partition has consumed the spool.
     SpoolTaken(Vec<(u16, Stamp)>),
-    /// Removes spool items that every partition with an affected queue has consumed. From format 4 on.
+    /// Removes spool items that every partition with an affected queue has consumed.
     DiscardSpooled(Vec<Stamp>),
     /// Changes the desired replicas of partitions.
     Place(Vec<PlacementChange>),
-    /// As [`Self::Place`], and records which partitions lose data at this time. From format 4 on.
+    /// As [`Self::Place`], and records which partitions lose data at this time.
     PlaceAfterLoss(Vec<PlacementChange>, Timestamp),
-    /// An operator acknowledges the data losses with these partitions and stamps. From format 4 on.
+    /// An operator acknowledges the data losses with these partitions and stamps.
     AcknowledgeLosses(Vec<(u16, Stamp)>),
     /// Records that partitions have reached these versions of their placements.
     SettlePartitions(Vec<(u16, Stamp)>),
@@ -172,7 +172,7 @@ pub enum Change {
     UpdateDevice(UpdateDevice),
     /// Deletes a device with its credentials, aliases, stored messages and monitoring data.
     DeleteDevice { id: DeviceId },
-    /// As `DeleteDevice`, but records that a fleet file pruned the device. From format 8 on.
+    /// As `DeleteDevice`, but records that a fleet file pruned the device.
     PruneDevice { id: DeviceId },
     /// Creates a broker.
     CreateBroker(CreateBroker),
@@ -192,7 +192,7 @@ pub enum Change {
     AddExport(NewExport),
     /// Removes the data stream export of a registry.
     DeleteExport { registry_id: RegistryId, id: ExportId },
-    /// Replaces the topic rules of a registry. From format 2 on.
+    /// Replaces the topic rules of a registry.
     SetRules(SetRules),
 }
 
@@ -245,7 +245,7 @@ pub struct CreateBroker {
     /// `None` means the default for the folder.
     pub log_options: Option<LogOptions>,
     pub credentials: NewCredentials,
-    /// Whether the broker stores retained messages. From format 2 on.
+    /// Whether the broker stores retained messages.
     pub retained: bool,
     /// The maximum session expiry, in seconds. The store sets this according to the data format.
     pub session_expiry_s: u32,
@@ -278,9 +278,9 @@ pub struct AttributesPatch {
     pub labels: Option<Labels>,
     /// Changes to individual entries of fields that are not replaced as a whole.
     pub entries: EntriesPatch,
-    /// Only for registries and brokers. From format 3 on.
+    /// Only for registries and brokers.
     pub refused_publish: Option<RefusedPublish>,
-    /// Only for registries and brokers. From format 3 on.
+    /// Only for registries and brokers.
     pub sessions: SpaceSettingsPatch,
 }
 
@@ -316,7 +316,7 @@ pub struct UpdateDevice {
     pub attributes: AttributesPatch,
     /// The new set of aliases; targets may contain `{id}`. `None` leaves them unchanged.
     pub topic_aliases: Option<TopicAliases>,
-    /// Disables or enables the device; `None` means no change. From format 3 on.
+    /// Disables or enables the device; `None` means no change.
     pub disabled: Option<bool>,
 }
 
@@ -328,7 +328,7 @@ pub struct UpdateBroker {
     pub attributes: AttributesPatch,
     /// `None` leaves the log options unchanged; `Some(None)` resets them to the default for the folder.
     pub log_options: Option<Option<LogOptions>>,
-    /// Enables or disables retained messages; `None` means no change. From format 2 on.
+    /// Enables or disables retained messages; `None` means no change.
     pub retained: Option<bool>,
 }
 
@@ -434,11 +434,11 @@ pub struct OpenSession {
     pub at: Timestamp,
     /// The version of MQTT that the client speaks.
     pub version: Version,
-    /// `None` is a clean start of a session that ends with its connection. From format 3 on.
+    /// `None` is a clean start of a session that ends with its connection.
     pub request: Option<SessionRequest>,
-    /// The last will, if the catalog is responsible for publishing it. From format 3 on.
+    /// The last will, if the catalog is responsible for publishing it.
     pub will: Option<Will>,
-    /// Whether to update `last_used_at` of the client certificate. From format 3 on.
+    /// Whether to update `last_used_at` of the client certificate.
     pub notes_use: bool,
 }
 
@@ -453,9 +453,9 @@ pub struct SessionRequest {
     pub queue: QueueId,
     /// The number of partitions, if this is the first persistent session.
     pub partitions: u16,
-    /// The partitions that a new session avoids, one bit each. From format 4 on.
+    /// The partitions that a new session avoids, one bit each.
     pub stopped_partitions: u64,
-    /// The session to evict if the identity has reached its session quota. From format 4 on.
+    /// The session to evict if the identity has reached its session quota.
     pub displace: Option<DisplacementCandidate>,
 }
 
@@ -466,11 +466,11 @@ pub struct CloseSession {
     /// The node epoch in which the session was opened. A session from another epoch is not closed.
     pub epoch: u64,
     pub at: Timestamp,
-    /// Whether the will is published, if the catalog has one. From format 3 on.
+    /// Whether the will is published, if the catalog has one.
     pub publishes_will: bool,
-    /// The session expiry from the client's DISCONNECT, in seconds. From format 3 on.
+    /// The session expiry from the client's DISCONNECT, in seconds.
     pub expiry_s: Option<u32>,
-    /// Why the connection has ended. From format 3 on.
+    /// Why the connection has ended.
     pub reason: Option<End>,
 }
 
@@ -484,7 +484,7 @@ pub struct ChangeSubscriptions {
     /// Filters that the proposing node has validated, with the options to grant. An existing subscription with the same
     /// filter gets the new options.
     pub added: Vec<(SmolStr, SubscriptionOptions)>,
-    /// For each of `added`, whether a persistent session wants stored messages for it. From format 3 on.
+    /// For each of `added`, whether a persistent session wants stored messages for it.
     pub wants_stored: Vec<bool>,
     /// Filters to remove; unknown ones are skipped.
     pub removed: Vec<SmolStr>,

@@ -273,7 +273,7 @@ pub struct StoredMessage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StoredPublisher {
     pub device: DeviceId,
-    /// The claims of the publishing connection, with which its permission is rechecked. From format 5 on.
+    /// The claims of the publishing connection, with which its permission is rechecked.
     pub claims: Option<Arc<SessionClaims>>,
 }
 

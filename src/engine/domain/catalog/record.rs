@@ -87,7 +87,7 @@ pub enum Record {
         rules: Arc<RegistryRules>,
     },
     Operation(Arc<Operation>),
-    /// A certificate of a deleted registry, which a fleet file may register again. From format 9 on.
+    /// A certificate of a deleted registry, which a fleet file may register again.
     RestorableCertificate(FolderId, CertificateDigest),
     /// The key of a deleted device or credential, and the time of the deletion. From format 11 on.
     Tombstone(FolderId, [u8; 16], Timestamp),
@@ -196,7 +196,7 @@ pub enum Record {
         registry: RegistryId,
         item: ProvisioningItem,
     },
-    /// A part of a CA's revocations. From format 10 on.
+    /// A part of a CA's revocations.
     Revocations(RevocationBatch),
     Will(Arc<PendingWill>),
     /// The index of the most recent log entry that published a last will.

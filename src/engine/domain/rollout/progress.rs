@@ -27,7 +27,7 @@ pub enum RolloutState {
     Done = 7,
     Canceled = 8,
     Expired = 9,
-    /// A canceled bulk command, whose commands are being withdrawn in pieces. From format 6 on.
+    /// A canceled bulk command, whose commands are being withdrawn in pieces.
     Canceling = 10,
 }
 
@@ -143,7 +143,7 @@ pub struct BulkProgress {
     pub has_deferred: bool,
     /// While the state is [`RolloutState::Canceling`], the last device whose command was withdrawn.
     pub canceled_up_to: Option<DeviceId>,
-    /// The log index at which a bulk command was last resumed. From format 7 on.
+    /// The log index at which a bulk command was last resumed.
     pub resumed_index: u64,
 }
 

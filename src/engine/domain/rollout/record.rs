@@ -25,9 +25,9 @@ pub enum RolloutStatus {
     Unchanged = 9,
     /// The device was deleted or disabled after its start.
     Removed = 10,
-    /// The device kept reconnecting, although its connection used to last. From format 6 on.
+    /// The device kept reconnecting, although its connection used to last.
     Restarting = 11,
-    /// A newer command with the same key has replaced the command that the device was given. From format 6 on.
+    /// A newer command with the same key has replaced the command that the device was given.
     Replaced = 12,
     /// An operator has canceled the device's copy of a bulk command. This and the following exist from format 7 on.
     Canceled = 13,

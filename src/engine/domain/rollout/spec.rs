@@ -159,7 +159,7 @@ pub struct RolloutSpec {
     pub expires_s: u32,
     pub keep_open: bool,
     pub immediate: bool,
-    /// Whether this is a bulk change, which acts like a loop over the devices that match now. From format 6 on.
+    /// Whether this is a bulk change, which acts like a loop over the devices that match now.
     pub bulk: bool,
 }
 

@@ -29,7 +29,7 @@ pub enum MailboxStep {
     Skipped(SessionId),
     /// The device has sent PUBACK.
     Acknowledged,
-    /// The device has sent PUBACK with an error code. From format 4 on.
+    /// The device has sent PUBACK with an error code.
     Rejected(Reason),
     /// The device has replied; `true` for a failure.
     Replied(CommandReply, bool),

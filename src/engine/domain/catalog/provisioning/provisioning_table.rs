@@ -69,9 +69,9 @@ pub enum ProvisioningItem {
     Stripped(DeviceId),
     /// The key digest of a current or former CA of the registry.
     Key([u8; 32]),
-    /// A device that connects through an issuer or authenticator. From format 4 on.
+    /// A device that connects through an issuer or authenticator.
     External(DeviceId, ExternalRecord),
-    /// The state of the rate limit of an issuer or authenticator. From format 4 on.
+    /// The state of the rate limit of an issuer or authenticator.
     ExternalRate(IdentitySource, DeviceType, Timestamp),
 }
 
@@ -244,6 +244,6 @@ pub enum ProvisioningChange {
     Block(ProvisioningBlocks),
     /// Adds a client's certificate to its device, unless the certificate is already registered.
     Admit(Box<Applicant>),
-    /// Links or creates the device of an external identity, and updates its labels. From format 4 on.
+    /// Links or creates the device of an external identity, and updates its labels.
     AdmitExternal(Box<ExternalApplicant>),
 }

@@ -48,7 +48,7 @@ pub struct RevocationBatch {
     pub edits: Vec<RevocationEdit>,
 }
 
-/// A change to the revocations of a CA. From format 10 on.
+/// A change to the revocations of a CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RevocationChange {
     /// Stores a batch, and optionally adds the CA to the batch's registry. Does both or neither.

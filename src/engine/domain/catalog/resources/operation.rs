@@ -146,7 +146,7 @@ pub enum OperationResponse {
     /// An added export.
     Export(Arc<Export>),
     /// Another response, with a description of what the operation removed. This is not a field of [`Operation`], so
-    /// that other operations need no memory for it. From format 7 on.
+    /// that other operations need no memory for it.
     Removal(Box<Removal>),
 }
 

@@ -38,13 +38,13 @@ pub struct PutAttributes {
     pub description: Option<SmolStr>,
     /// Replaces all labels.
     pub labels: Option<Labels>,
-    /// The keys of the labels that an existing device keeps, whether present or absent. From format 8 on.
+    /// The keys of the labels that an existing device keeps, whether present or absent.
     pub kept_labels: Vec<SmolStr>,
     /// The original creation time of an imported entity. Defaults to now for a new entity.
     pub created_at: Option<Timestamp>,
-    /// Only for registries and brokers. From format 3 on.
+    /// Only for registries and brokers.
     pub refused_publish: Option<RefusedPublish>,
-    /// Only for registries and brokers. From format 3 on.
+    /// Only for registries and brokers.
     pub sessions: SpaceSettingsPatch,
     /// The session expiry of a new registry or broker, unless `sessions` specifies one. The store sets this.
     pub new_session_expiry_s: u32,
@@ -86,16 +86,15 @@ pub enum PutEntity {
         log_options: Option<LogOptions>,
         /// Replaces all topic rules.
         rules: Option<Vec<Rule>>,
-        /// Replaces all CAs. From format 3 on.
+        /// Replaces all CAs.
         authorities: Option<PutAuthorities>,
     },
     Device {
         registry: RegistryReference,
-        /// The type of a new device, which an existing device must already have. From format 7 on.
+        /// The type of a new device, which an existing device must already have.
         device_type: Option<DeviceType>,
         /// Replaces all aliases. Targets may contain `{id}`.
         topic_aliases: Option<TopicAliases>,
-        /// From format 3 on.
         disabled: Option<bool>,
     },
     Broker {

@@ -72,7 +72,7 @@ impl Catalog {
     }
 
     /// Gives a device its record in a bulk command, and puts the command into the mailbox if there is room. Either way,
-    /// the command replaces older ones by key at once, as a single command would. From format 7 on.
+    /// the command replaces older ones by key at once, as a single command would.
     pub(super) fn queue_bulk_command(
         &mut self,
         rollout: &mut Rollout,

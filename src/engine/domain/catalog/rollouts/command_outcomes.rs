@@ -1,4 +1,4 @@
-//! Records what ends a rollout's command for one device, in the log entry that ends it. From format 7 on.
+//! Records what ends a rollout's command for one device, in the log entry that ends it.
 //!
 //! The leader could not do this reliably afterwards: a finished command can be evicted, and a device's ID can be used
 //! again, before the leader has looked.

@@ -3,7 +3,6 @@
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 
-/// From format 7 on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SilenceChange {
     /// Every node has stored the reports that it had received when the round began.
