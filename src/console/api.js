@@ -47,7 +47,8 @@ export class ApiError extends Error {
     const violations = (answer?.details ?? []).flatMap((detail) => detail.fieldViolations ?? []);
     this.fields = violations.map((it) => ({ field: camel(it.field), description: withoutPatterns(it.description) }));
     this.code = answer?.code;
-    this.reason = answer?.details?.find((detail) => detail.reason)?.reason;
+    const info = answer?.details?.find((detail) => detail.reason);
+    [this.reason, this.metadata] = [info?.reason, info?.metadata];
   }
 }
 
@@ -192,10 +193,16 @@ export async function change(verb, path, body, query, { isRepeatable = false, ..
       idempotencyKeys.delete(identity);
       // What was deleted may be created anew, and the old key would only return the old result.
       if (verb === 'DELETE') idempotencyKeys.clear();
-      // The published services answer with a finished operation, of which only the result matters.
+      // The published services answer with a finished operation, of which only the result matters. A command is
+      // `done` too, but has a status.
       if (answer.error && answer.done) throw new ApiError(400, answer.error);
-      return answer.done ? (answer.response ?? {}) : answer;
+      return answer.done && !answer.status ? (answer.response ?? {}) : answer;
     } catch (error) {
+      // A call to a device has ended, and the same key would only return that outcome again.
+      if (['NOT_SENT', 'NO_REPLY'].includes(error.reason)) {
+        idempotencyKeys.delete(identity);
+        throw error;
+      }
       // The rejection of a repeat says nothing about the attempt before it, unless the request itself is at fault.
       const isRejected = error.status >= 400 && error.status < 499 && !(attempt && [401, 429].includes(error.status));
       if (isRejected) throw error;

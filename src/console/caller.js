@@ -4,7 +4,7 @@ import { ApiError, callerOf, useToken } from './api.js';
 import { t } from './i18n.js';
 
 // Each includes the ones before it. Other roles only publish, or read without seeing who is online.
-const ORDER = ['VIEWER', 'READER', 'EDITOR', 'ADMIN'];
+const ORDER = ['VIEWER', 'READER', 'OPERATOR', 'EDITOR', 'ADMIN'];
 
 /** The token without its secret. */
 export let caller = null;
@@ -99,6 +99,8 @@ const has = (role, folderId) => rolesOf(caller, folderId).some((given) => ORDER.
 export const mayReadMessages = (spaceId) => has('READER', folderOf(spaceId));
 /** For the menu, which does not depend on the current page. */
 export const mayReadMessagesInAnyFolder = () => has('READER');
+/** Commands and configs for single devices. */
+export const mayOperate = () => has('OPERATOR', folderOf());
 /** @param {string} [spaceId] */
 export const mayEdit = (spaceId) => has('EDITOR', folderOf(spaceId));
 /** @param {string} [spaceId] */

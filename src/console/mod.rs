@@ -105,6 +105,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/credentials.js"
     "parts/dead_letters.js"
     "parts/deleted.js"
+    "parts/device_call.js"
     "parts/device_export.js"
     "parts/device_import.js"
     "parts/device_lookup.js"

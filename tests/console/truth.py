@@ -441,6 +441,36 @@ def errors_name_the_field_and_the_rule(it):
     same(answer["message"], "expiresInS: must be a whole number")
 
 
+def an_operator_calls_a_device(it):
+    browser = it.browser
+    it.registry("calls", {"id": "charger", "name": "charger"})
+    secret = it.call("POST", "tokens", {"name": "support", "role": "OPERATOR"})["secret"]
+    browser.script("sessionStorage.setItem('rookery.token', arguments[0])", secret)
+    browser.driver.refresh()
+    browser.says("Operator")
+    visit(browser, "devices/charger")
+    browser.press("Call the device")
+    assert not {"Edit", "Delete", "Publish"} & {button.text for button in browser.visible("main button")}
+    browser.write("Payload", "unlock")
+    it.submit("Call")
+    it.dialog_says("Not sent: the device is offline.")
+    it.inspect("call not sent")
+
+    # The same request is a new call once its outcome is known.
+    device = RawClient.connected(it.node, "charger").subscribe("$me/device/commands/#")
+    it.submit("Call")
+    device.publish(f"$me/device/events/replies/{device.next().topic.rpartition('/')[2]}", ["<b>unlocked</b>"])
+    it.dialog_says("succeeded", "<b>unlocked</b>")
+    it.inspect("call answered")
+
+    device.leave()
+    it.submit("Call")
+    it.submit("Store as a command for one hour")
+    it.closed()
+    statuses = [each["status"] for each in it.call("GET", "devices/charger/commands")["commands"]]
+    same(statuses, ["waiting", "failed", "succeeded", "failed"])
+
+
 SCENES = [
     another_person_sees_nothing,
     lost_responses_do_nothing_twice,
@@ -450,6 +480,7 @@ SCENES = [
     pages_show_the_servers_figures,
     an_export_is_imported_again,
     errors_name_the_field_and_the_rule,
+    an_operator_calls_a_device,
 ]
 
 

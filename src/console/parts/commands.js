@@ -2,11 +2,12 @@
 
 import { change, changeOnce, get } from '../api.js';
 import { decoded, encodedText, textOf } from '../bytes.js';
-import { mayEdit } from '../caller.js';
+import { mayOperate } from '../caller.js';
 import { fill, make } from '../dom.js';
-import { duration, when } from '../format.js';
+import { bytes, duration, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
 import { performing } from './action.js';
+import { openCallDialog } from './device_call.js';
 import { openDialog } from './dialog.js';
 import { choice, field, form } from './form.js';
 import { failure } from './notice.js';
@@ -27,6 +28,9 @@ import { rolloutWarning } from './rollouts.js';
  * @property {string} expiresTime
  * @property {string} payload
  * @property {string} reply
+ * @property {number} replyBytes
+ * @property {number} payloadBytes
+ * @property {boolean} call
  * @property {string} replacedBy
  * @property {string} subtopic
  * @property {string} key
@@ -120,19 +124,21 @@ export async function commandsCard({ id, registryId }, signal) {
   /** @param {Command} command */
   const cancel = (command) =>
     performing(() => change('POST', `${commandsOf(id)}/${command.id}:cancel`).then(read), trouble);
+  /** @param {object} request */
+  const store = async (request) => {
+    const { overtakes, viaGateway } = await changeOnce(commandsOf(id), request);
+    const unreachable = viaGateway && make('p.warning', t('command.via_gateway'));
+    fill(trouble, unreachable, rolloutWarning('rollout.overtakes', registryId, overtakes));
+    await read().catch(fail);
+    list.scrollIntoView({ block: 'nearest' });
+  };
   /** @param {() => void} close */
   const build = (close) => {
     /** @param {Record<string, string>} values */
-    const act = async (values) => {
-      const { overtakes, viaGateway } = await changeOnce(commandsOf(id), commandRequest(values));
-      close();
-      const unreachable = viaGateway && make('p.warning', t('command.via_gateway'));
-      fill(trouble, unreachable, rolloutWarning('rollout.overtakes', registryId, overtakes));
-      await read().catch(fail);
-      list.scrollIntoView({ block: 'nearest' });
-    };
+    const act = (values) => store(commandRequest(values)).then(close);
     return form({ action: t('command.submit'), cancel: close, act }, commandFields());
   };
+  const openCall = () => openCallDialog(commandsOf(id), (call) => make('ol.rows.commands', row(call, cancel)), store);
   await read();
   poll(EVERY_S, signal, read);
   const send = make(
@@ -140,7 +146,8 @@ export async function commandsCard({ id, registryId }, signal) {
     { onclick: () => openDialog(t('command.send'), build), name: 'send' },
     t('command.send'),
   );
-  return make('section.card', make('header.head', heading, mayEdit() && send), trouble, list);
+  const buttons = make('div.actions', make('button.button.small', { onclick: openCall }, t('call.title')), send);
+  return make('section.card', make('header.head', heading, mayOperate() && buttons), trouble, list);
 }
 
 /**
@@ -151,6 +158,7 @@ function row(command, cancel) {
   const { id, status, done, attempts, reply } = command;
   const details = [
     when(command.createdTime),
+    command.call && t('call.label'),
     command.subtopic && make('code', `commands/${command.subtopic}`),
     command.key && t('command.with_key', { key: command.key }),
     command.deliveredTime && pieces('command.delivered_at', { time: when(command.deliveredTime) }),
@@ -158,8 +166,10 @@ function row(command, cancel) {
     !done && pieces('command.expires_at', { time: when(command.expiresTime) }),
     done && !attempts && t('command.never_seen'),
     attempts > 1 && t('refused.attempts', { n: attempts }),
-    command.maxAttempts > 0 && t('command.with_attempts', { max: command.maxAttempts }),
+    !command.call && command.maxAttempts > 0 && t('command.with_attempts', { max: command.maxAttempts }),
     command.replacedBy && t('command.replaced', { id: command.replacedBy }),
+    decoded(command.payload).length < command.payloadBytes && t('command.payload_cut', { size: bytes(command.payloadBytes) }),
+    decoded(reply).length < command.replyBytes && t('command.reply_cut', { size: bytes(command.replyBytes) }),
     make('code', id),
   ].filter(Boolean);
   const word = knows(`command.status.${status}`) ? t(`command.status.${status}`) : status;
@@ -175,7 +185,7 @@ function row(command, cancel) {
       command.failureReason && make('p.reply', { lang: 'en' }, command.failureReason),
       reply && make('p.reply', make('span.soft', t('command.reply')), ' ', make('code', replyText(reply))),
     ),
-    mayEdit() &&
+    mayOperate() &&
       !done &&
       (status === 'waiting' || status === 'sent') &&
       make('button.button.small', { onclick: cancel(command), 'data-key': id }, t('command.cancel')),

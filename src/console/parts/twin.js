@@ -1,7 +1,7 @@
 // The twin of a device: what it should be beside what it says it is, and the editor of the first.
 
 import { change, exchange, get } from '../api.js';
-import { mayEdit } from '../caller.js';
+import { mayOperate } from '../caller.js';
 import { fill, freshId, make } from '../dom.js';
 import { when } from '../format.js';
 import { pieces, t } from '../i18n.js';
@@ -115,9 +115,9 @@ export async function twinCard(device, signal) {
   const open = () => edit(device.id, part, edited).catch(fail);
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
-  const editButton = mayEdit() && make('button.button.small', { onclick: open }, t('twin.edit'));
+  const editButton = mayOperate() && make('button.button.small', { onclick: open }, t('twin.edit'));
   const resend = performing(() => resendTwin(device.id, part).then(sayResent), warning);
-  const resendButton = mayEdit() && make('button.button.small', { onclick: resend }, t('twin.resend'));
+  const resendButton = mayOperate() && make('button.button.small', { onclick: resend }, t('twin.resend'));
   const actions = make('div.actions', chooser, parts, resendButton, editButton);
   return make(
     'section.card.twin',

@@ -1,0 +1,50 @@
+// The dialog that calls a device, and shows its reply or says whether it may have acted.
+
+import { changeOnce } from '../api.js';
+import { encodedText } from '../bytes.js';
+import { fill, make } from '../dom.js';
+import { t } from '../i18n.js';
+import { performing } from './action.js';
+import { openDialog } from './dialog.js';
+import { field, form } from './form.js';
+
+/**
+ * @param {string} path of the device's commands
+ * @param {(command: any) => any} describe makes the view of a finished call
+ * @param {(request: object) => Promise<void>} store sends a stored command instead
+ */
+export function openCallDialog(path, describe, store) {
+  /** @param {() => void} close */
+  const build = (close) => {
+    const outcome = make('div', { role: 'status' });
+    /** @param {Record<string, string>} values */
+    const act = async ({ payload, subtopic, expectReply }) => {
+      const request = { payload: encodedText(payload), subtopic: subtopic.trim() };
+      fill(outcome, make('p.soft', t('call.waiting')));
+      try {
+        fill(outcome, describe(await changeOnce(`${path}:call`, { ...request, noReply: !expectReply })));
+      } catch (error) {
+        const trouble = make('div');
+        const storeInstead = () => store({ ...request, expectReply: Boolean(expectReply) }).then(close);
+        if (error.reason === 'NOT_SENT') {
+          const button = make('button.button', { onclick: performing(storeInstead, trouble) }, t('call.store'));
+          fill(outcome, make('p.warning', t(`call.not_sent.${error.metadata.cause}`)), button, trouble);
+        } else if (error.reason === 'NO_REPLY') {
+          fill(outcome, make('p.warning', t('call.no_reply')));
+        } else {
+          fill(outcome);
+          throw error;
+        }
+      }
+    };
+    return form(
+      { action: t('call.submit'), cancel: close, act },
+      make('p.hint', t('call.hint')),
+      field({ label: t('payload'), name: 'payload', control: make('textarea', { rows: '4', spellcheck: 'false' }) }),
+      field({ label: t('command.subtopic'), name: 'subtopic', hint: t('command.subtopic_hint') }),
+      make('label.check', make('input', { type: 'checkbox', name: 'expectReply', checked: true }), t('command.expect')),
+      outcome,
+    );
+  };
+  openDialog(t('call.title'), build);
+}
