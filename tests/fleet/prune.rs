@@ -84,6 +84,11 @@ brokers: [{{name: b, {}}}]",
     ] {
         assert_eq!(removed(&format!("registries: [{{name: a, {entry}}}]")), expected, "{entry}");
     }
+    // An export without passwords deleted those of all devices.
+    let (_, public, _) = site.run(&["export", "--without-passwords"]);
+    assert_eq!(removed(&public), "");
+    let bare = "registries: [{name: a, omits_passwords: true, passwords: {}, devices: [{name: pump}]}]";
+    assert_eq!(removed(bare), "device a/pump [certificate 22222222 removed]");
     assert_eq!(removed("brokers: [{name: b, passwords: {}}]"), "broker b [password p removed]");
     site.must("apply -f part.yaml --prune");
     let export = site.export();

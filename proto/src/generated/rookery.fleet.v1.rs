@@ -1152,6 +1152,9 @@ pub struct Registry {
     /// changes of labels that decide access are skipped. An export lists those labels.
     #[prost(message, optional, tag = "320")]
     pub kept_labels: ::core::option::Option<LabelKeys>,
+    /// Keeps `prune` from removing passwords of the registry and its devices. An export `without_passwords` sets this.
+    #[prost(bool, tag = "321")]
+    pub omits_passwords: bool,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";

@@ -54,6 +54,8 @@ pub struct Context {
     pub kept_labels: Vec<SmolStr>,
     /// The `kept_labels` of [`Self::registry`].
     pub registry_kept_labels: Option<Vec<SmolStr>>,
+    /// The `omits_passwords` of [`Self::registry`].
+    pub registry_omits_passwords: bool,
     /// Whether the caller may add CAs.
     pub is_administrator: bool,
     /// The ID for the next object if it has none and is created. If empty, an ID is generated.
@@ -101,6 +103,16 @@ impl Context {
         !self.kept_labels.is_empty() || self.kept_labels_of(registry).is_some()
     }
 
+    /// Whether the file leaves out the passwords of the object that was read last.
+    pub fn omits_passwords(&self, entity: &PutEntity) -> bool {
+        self.registry_omits_passwords
+            && match entity {
+                PutEntity::Registry { .. } => true,
+                PutEntity::Device { registry, .. } => self.registry.as_ref() == Some(registry),
+                PutEntity::Broker { .. } => false,
+            }
+    }
+
     fn kept_labels_of(&self, registry: &RegistryReference) -> Option<&Vec<SmolStr>> {
         self.registry_kept_labels.as_ref().filter(|_| self.registry.as_ref() == Some(registry))
     }
@@ -113,6 +125,7 @@ impl Context {
             "" => RegistryReference::Name(folder_id.clone(), registry.name.as_str().into()),
             id => RegistryReference::Id(RegistryId::new(id)),
         });
+        self.registry_omits_passwords = registry.omits_passwords;
         self.registry_kept_labels = None;
         if let Some(pb::LabelKeys { keys }) = &registry.kept_labels {
             Labels::parse(keys.iter().map(|key| (key, "")))
@@ -350,6 +363,7 @@ pub fn registry_to_pb(
     rules: &[Rule],
     authorities: &[Authority],
     access_labels: Vec<String>,
+    omits_passwords: bool,
     credentials: Credentials,
 ) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
@@ -371,6 +385,7 @@ pub fn registry_to_pb(
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: Some(registry.attributes.sessions.reject_expired_certificates),
         disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates),
+        omits_passwords,
         // Without the key, `apply` keeps these labels too.
         kept_labels: (1..=LABELS_MAX)
             .contains(&access_labels.len())

@@ -246,6 +246,7 @@ fn registry_value(registry: pb::Registry) -> Value {
     fields.extend(registry_fields(&settings, Spelling::Snake).into_iter().map(Some));
     let kept_labels = registry.kept_labels.map(|it| it.keys.into_iter().map(Value::Text).collect());
     fields.push(kept_labels.map(|keys| ("kept_labels".to_owned(), Value::List(keys))));
+    fields.push(registry.omits_passwords.then(|| ("omits_passwords".to_owned(), Value::Bool(true))));
     fields.push(registry.rules.map(rules));
     fields.push(registry.authorities.and_then(authorities));
     fields.extend(credentials(registry.certificates, registry.passwords));

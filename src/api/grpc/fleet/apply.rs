@@ -273,6 +273,7 @@ impl Apply {
             is_prune: self.options.prune,
             kept_labels: self.options.keep_labels.iter().map(SmolStr::new).collect(),
             registry_kept_labels: None,
+            registry_omits_passwords: false,
             is_administrator: self.shared.author.token.allows(ApiAction::Administer),
             new_id: String::new(),
         };

@@ -121,6 +121,7 @@ impl ExportCursor {
                     rules,
                     self.catalog.authorities_of(&registry.id),
                     access_labels::keys_of(&self.catalog, &registry.id),
+                    self.without_passwords,
                     credentials,
                 ));
                 self.take_outputs(&SpaceId::Registry(registry.id.clone()));

@@ -62,15 +62,15 @@ impl ListedItems {
 }
 
 /// Limits a pruning put to the kinds of credentials that its object lists.
-pub(super) fn limit_credentials(put: &mut Put, scope: Option<pb::PruneScope>) {
+pub(super) fn limit_credentials(put: &mut Put, scope: Option<pb::PruneScope>, omits_passwords: bool) {
     let (is_device, credentials) = (matches!(put.entity, PutEntity::Device { .. }), &mut put.credentials);
-    let listed = match scope {
+    let (certificates, passwords) = match scope {
         _ if !credentials.is_all => return,
         Some(scope) => (scope.certificates, scope.passwords),
-        None if is_device => return,
+        None if is_device => (true, true),
         None => (!credentials.certificates.is_empty(), !credentials.passwords.is_empty()),
     };
-    match listed {
+    match (certificates, passwords && !omits_passwords) {
         (true, true) => {}
         (true, false) => credentials.kept_kind = Some(PrunableKind::Passwords),
         (false, true) => credentials.kept_kind = Some(PrunableKind::Certificates),

@@ -37,7 +37,8 @@ pub(super) fn read(
             matches!(&entity, PutEntity::Device { registry, .. } if context.states_kept_labels(registry));
         let (operation_id, subject) = (OperationId::new(fresh_id()), subject.clone());
         let mut put = Put { at: clock::now(), operation_id, subject, attributes, credentials, entity };
-        prune::limit_credentials(&mut put, options.prune_scope);
+        let omits_passwords = context.omits_passwords(&put.entity);
+        prune::limit_credentials(&mut put, options.prune_scope, omits_passwords);
         Ok(Command::Put(put))
     });
     (command, options)

@@ -46,7 +46,7 @@ use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 28] = [
+const REGISTRY_KEYS: [&str; 29] = [
     "id",
     "name",
     "folder",
@@ -73,6 +73,7 @@ const REGISTRY_KEYS: [&str; 28] = [
     "authorities",
     "revocations",
     "kept_labels",
+    "omits_passwords",
     "source",
     "outputs",
 ];
@@ -281,6 +282,7 @@ impl FleetFile {
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
             disconnect_expired_certificates: self.flag(&mut fields, "disconnect_expired_certificates", path),
             kept_labels: self.kept_labels(&mut fields, path),
+            omits_passwords: self.flag(&mut fields, "omits_passwords", path) == Some(true),
             private_monitoring: self.flag(&mut fields, "private_monitoring", path),
             strict_topics,
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),

@@ -43,7 +43,9 @@ impl Object {
     pub fn omits_prunable_kind(&self) -> bool {
         let pb::PruneScope { devices, outputs, certificates, passwords } = self.prune_scope;
         match self.message.other() {
-            Some(Message::Registry(_)) => !(devices && outputs && certificates && passwords),
+            Some(Message::Registry(it)) => {
+                it.omits_passwords || !(devices && outputs && certificates && passwords)
+            }
             Some(Message::Broker(_)) => !(outputs && certificates && passwords),
             Some(_) => false,
             None => !(certificates && passwords),
