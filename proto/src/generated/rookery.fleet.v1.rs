@@ -1006,7 +1006,7 @@ impl ::prost::Name for FleetObject {
 }
 /// A part of the revocations that concern a registry. `Apply` stores them only if it creates the registry or adds a CA
 /// to it, and then requires the global ADMIN role. Binary values are in lower-case hex, and times in RFC 3339 format.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Revocations {
     /// The digests of removed device certificates, which no CA of the registry provisions again.
     #[prost(string, repeated, tag = "1")]
@@ -1032,6 +1032,30 @@ pub struct Revocations {
     pub revoked_serial_numbers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "9")]
     pub held_serial_numbers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Keeps out the replaced certificates of deleted devices, and of devices without a credential.
+    #[prost(message, repeated, tag = "10")]
+    pub name_dates: ::prost::alloc::vec::Vec<revocations::NameDate>,
+}
+/// Nested message and enum types in `Revocations`.
+pub mod revocations {
+    /// A CA provisions no certificate for this device name that starts earlier.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct NameDate {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub not_before: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for NameDate {
+        const NAME: &'static str = "NameDate";
+        const PACKAGE: &'static str = "rookery.fleet.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.fleet.v1.Revocations.NameDate".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.fleet.v1.Revocations.NameDate".into()
+        }
+    }
 }
 impl ::prost::Name for Revocations {
     const NAME: &'static str = "Revocations";

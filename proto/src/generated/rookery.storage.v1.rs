@@ -1508,13 +1508,36 @@ impl ::prost::Name for OnboardingChange {
     }
 }
 /// Certificates and names that provisioning rejects, from an export.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProvisioningBlocks {
     /// The digests of the signed parts.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub certificates: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(string, repeated, tag = "2")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "3")]
+    pub dates: ::prost::alloc::vec::Vec<provisioning_blocks::NameDate>,
+}
+/// Nested message and enum types in `ProvisioningBlocks`.
+pub mod provisioning_blocks {
+    /// The start of the latest certificate that was provisioned for a name.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct NameDate {
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(int64, tag = "2")]
+        pub not_before_s: i64,
+    }
+    impl ::prost::Name for NameDate {
+        const NAME: &'static str = "NameDate";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.ProvisioningBlocks.NameDate".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.ProvisioningBlocks.NameDate".into()
+        }
+    }
 }
 impl ::prost::Name for ProvisioningBlocks {
     const NAME: &'static str = "ProvisioningBlocks";

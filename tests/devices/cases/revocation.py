@@ -213,7 +213,8 @@ def an_export_carries_revocations(stage):
     fleet, ca = factory(stage)
     names = ("honest", "revoked", "held", "deleted", "stripped", "paused")
     honest, revoked, held, deleted, stripped, paused = (ca.issue(it) for it in names)
-    for certificate in (honest, revoked, deleted, stripped, paused):
+    replaced = [ca.issue(it, begins=-900) for it in ("deleted", "stripped")]
+    for certificate in (*replaced, honest, revoked, deleted, stripped, paused):
         fleet.connect(certificate)
     revoke(fleet, ca.crl(revoked, held=[held], begins=-3))
     fleet.delete(fleet.id_of("deleted"))
@@ -246,6 +247,8 @@ def an_export_carries_revocations(stage):
     node.run("registry", "unblock", "deleted", "--registry-name", "plant")
     revoke(fleet, ca.crl(revoked, begins=-2))
     assert "nothing changes" in node.run("apply", "-f", export)
+    for certificate in replaced:
+        check_refused(fleet, certificate)
     fleet.connect(repaired)
     fleet.connect(held)
 

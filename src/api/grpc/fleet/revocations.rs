@@ -30,7 +30,7 @@ pub(super) const FIELD: &str = "revocations";
 /// What needs a global admin.
 pub(super) const LOADED_REVOCATIONS: &str = "the revocations of a new registry or CA";
 
-/// The most values in one message or log entry, which then has at most 140 KiB.
+/// The most values in one message or log entry, which then has at most 160 KiB.
 const VALUES_MAX: usize = 2000;
 /// The memory limit for the revocations of one call: about four million certificates.
 const CALL_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -39,7 +39,7 @@ const SUBJECTS_MAX: usize = 100;
 
 /// The messages that precede a registry in an export. This may visit every device of the registry.
 pub(super) fn export(catalog: &Catalog, registry: &Registry) -> Vec<pb::Revocations> {
-    let ProvisioningBlocks { certificates, names } = catalog.provisioning_blocks(&registry.id);
+    let ProvisioningBlocks { certificates, names, dates } = catalog.provisioning_blocks(&registry.id);
     let mut parts = Vec::new();
     for chunk in certificates.chunks(VALUES_MAX) {
         let certificates = chunk.iter().map(|it| hex::encode(it)).collect();
@@ -48,6 +48,16 @@ pub(super) fn export(catalog: &Catalog, registry: &Registry) -> Vec<pb::Revocati
     for chunk in names.chunks(VALUES_MAX) {
         let blocked_names = chunk.iter().map(ToString::to_string).collect();
         parts.push(pb::Revocations { blocked_names, ..pb::Revocations::default() });
+    }
+    for chunk in dates.chunks(VALUES_MAX) {
+        let name_dates = chunk
+            .iter()
+            .map(|(name, at)| pb::revocations::NameDate {
+                name: name.to_string(),
+                not_before: time_text(*at),
+            })
+            .collect();
+        parts.push(pb::Revocations { name_dates, ..pb::Revocations::default() });
     }
     for stored in catalog.revocations().issuers().filter(|it| belongs_to(catalog, it, registry)) {
         parts.extend(stored.revocations.lists().iter().flat_map(|list| list_to_pb(stored, list)));
@@ -145,6 +155,10 @@ impl ListedRevocations {
             check_name(name).map_err(|error| format!("blocked_names: {error}"))?;
             self.blocks.names.push(name.into());
         }
+        for date in &part.name_dates {
+            check_name(&date.name).map_err(|error| format!("name_dates: {error}"))?;
+            self.blocks.dates.push((date.name.as_str().into(), seconds("not_before", &date.not_before)?));
+        }
         let serial_numbers = part.revoked_serial_numbers.len() + part.held_serial_numbers.len();
         if part.authority.is_empty() && serial_numbers == 0 {
             return Ok(());
@@ -194,7 +208,7 @@ impl ListedRevocations {
             return Err(ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS));
         }
         let mut details = Vec::new();
-        let ProvisioningBlocks { certificates, names } = &self.blocks;
+        let ProvisioningBlocks { certificates, names, .. } = &self.blocks;
         for blocks in self.block_batches() {
             let command = Command::ChangeOnboarding(registry.clone(), ProvisioningChange::Block(blocks));
             cluster.until_writable(&command).await?;
@@ -218,9 +232,11 @@ impl ListedRevocations {
     fn block_batches(&self) -> Vec<ProvisioningBlocks> {
         let certificates = self.blocks.certificates.chunks(VALUES_MAX);
         let names = self.blocks.names.chunks(VALUES_MAX);
+        let dates = self.blocks.dates.chunks(VALUES_MAX);
         certificates
-            .map(|it| ProvisioningBlocks { certificates: it.to_vec(), names: Vec::new() })
-            .chain(names.map(|it| ProvisioningBlocks { certificates: Vec::new(), names: it.to_vec() }))
+            .map(|it| ProvisioningBlocks { certificates: it.to_vec(), ..ProvisioningBlocks::default() })
+            .chain(names.map(|it| ProvisioningBlocks { names: it.to_vec(), ..ProvisioningBlocks::default() }))
+            .chain(dates.map(|it| ProvisioningBlocks { dates: it.to_vec(), ..ProvisioningBlocks::default() }))
             .collect()
     }
 }

@@ -120,6 +120,14 @@ pub(super) fn provisioning_change_to_wire(
         ProvisioningChange::Block(blocks) => Step::Block(pb::ProvisioningBlocks {
             certificates: blocks.certificates.iter().map(|it| Bytes::copy_from_slice(it)).collect(),
             names: blocks.names.iter().map(ToString::to_string).collect(),
+            dates: blocks
+                .dates
+                .iter()
+                .map(|(name, at)| pb::provisioning_blocks::NameDate {
+                    name: name.to_string(),
+                    not_before_s: *at,
+                })
+                .collect(),
         }),
         ProvisioningChange::AdmitExternal(applicant) => {
             Step::AdmitExternal(external::applicant_to_wire(applicant))
@@ -150,6 +158,7 @@ pub(super) fn provisioning_change_from_wire(wire: pb::OnboardingChange) -> Resul
             ProvisioningChange::Block(ProvisioningBlocks {
                 certificates: certificates.collect::<Result<_, _>>()?,
                 names: blocks.names.into_iter().map(Into::into).collect(),
+                dates: blocks.dates.into_iter().map(|it| (it.name.into(), it.not_before_s)).collect(),
             })
         }
         Step::AdmitExternal(applicant) => {

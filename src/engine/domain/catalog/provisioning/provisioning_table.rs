@@ -54,6 +54,8 @@ pub struct ProvisioningBlocks {
     /// By [`crate::domain::authority::identity`].
     pub certificates: Vec<CertificateDigest>,
     pub names: Vec<SmolStr>,
+    /// Names with their [`NameRecord::not_before_s`].
+    pub dates: Vec<(SmolStr, i64)>,
 }
 
 /// One snapshot record of [`Provisioning`].
@@ -101,12 +103,18 @@ impl Provisioning {
         self.names.insert(name, record);
     }
 
-    /// Does not block a name that belongs to a provisioned device.
+    /// Does not touch a name that belongs to a provisioned device.
     pub(super) fn block(&mut self, blocks: ProvisioningBlocks) {
         self.retired.extend(blocks.certificates);
         for name in blocks.names {
             let record = self.names.entry(name).or_default();
             record.is_blocked |= record.provisioned.is_none();
+        }
+        for (name, not_before_s) in blocks.dates {
+            let record = self.names.entry(name).or_default();
+            if record.provisioned.is_none() {
+                record.not_before_s = record.not_before_s.max(Some(not_before_s));
+            }
         }
     }
 
@@ -211,6 +219,14 @@ impl ProvisioningTable {
         let names = known.names.iter().filter(|(_, it)| it.is_blocked).map(|(name, _)| name.clone());
         let holders = known.authorities.iter().flat_map(|it| self.of_key(it.key_digest)).chain([known]);
         (names.collect(), holders.flat_map(|it| &it.retired).copied().collect())
+    }
+
+    /// The names for which the registry's CAs have provisioned a certificate, in any registry. A name may repeat.
+    pub(super) fn dated_names(&self, registry: &RegistryId) -> impl Iterator<Item = (&SmolStr, i64)> {
+        let known = self.get(registry);
+        let authorities = known.into_iter().flat_map(|it| &it.authorities);
+        let holders = authorities.flat_map(move |it| self.of_key(it.key_digest)).chain(known);
+        holders.flat_map(|it| &it.names).filter_map(|(name, record)| Some((name, record.not_before_s?)))
     }
 
     /// Removes a deleted registry, but keeps its revocations in case another registry adds the same CA.

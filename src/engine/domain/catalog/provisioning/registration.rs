@@ -1,5 +1,6 @@
 //! Just-in-time provisioning: admits a client whose certificate is unknown, but signed by a trusted CA.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use smol_str::SmolStr;
@@ -69,7 +70,20 @@ impl Catalog {
                 }
             }
         }
-        ProvisioningBlocks { certificates: certificates.into_iter().collect(), names }
+        // A device that has a credential admits no unknown certificate of its name anyway.
+        let has_credential = |name: &str| {
+            let device = self.device_by_name(registry, name);
+            device.is_some_and(|it| self.credentials_of(&Owner::Device(it.id.clone())).is_some())
+        };
+        let mut dates = BTreeMap::new();
+        for (name, not_before_s) in self.provisioning.dated_names(registry) {
+            if !has_credential(name.as_str()) {
+                let latest = dates.entry(name.clone()).or_insert(not_before_s);
+                *latest = not_before_s.max(*latest);
+            }
+        }
+        let (certificates, dates) = (certificates.into_iter().collect(), dates.into_iter().collect());
+        ProvisioningBlocks { certificates, names, dates }
     }
 
     /// Whether a certificate was revoked in this registry, or in another one that has or had one of its CAs.

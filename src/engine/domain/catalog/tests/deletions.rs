@@ -142,7 +142,8 @@ fn pruning_spares_the_kept_kind() {
 fn blocks_load_before_their_registry_and_omit_registered_certificates() {
     let (mut fixture, registry) = (Fixture::new(), RegistryId::new("r3"));
     let certificates = vec![certificate(1).digest, certificate(2).digest];
-    let blocks = ProvisioningBlocks { certificates, names: vec!["stolen".into()] };
+    let blocks =
+        ProvisioningBlocks { certificates, names: vec!["stolen".into()], dates: vec![("stolen".into(), 7)] };
     let command = Command::ChangeOnboarding(registry.clone(), ProvisioningChange::Block(blocks.clone()));
     fixture.apply(command).expect("the registry need not exist");
     let loaded = Catalog::from_records(fixture.catalog.stamp(), fixture.catalog.records());
