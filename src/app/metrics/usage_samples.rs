@@ -38,6 +38,11 @@ pub fn memory(parts: &ListenerParts<'_>) -> Source {
                 "Stored messages, commands, connections and subscriptions refused for lack of memory",
                 catalog.memory().refusals(),
             ),
+            Sample::counter(
+                "tombstones_dropped",
+                "Records of old deletions that a full folder dropped, so that `apply` can bring those items back",
+                catalog.read(Catalog::dropped_tombstones),
+            ),
         ]
     })
 }

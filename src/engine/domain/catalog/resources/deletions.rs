@@ -65,6 +65,11 @@ impl Catalog {
         deletions
     }
 
+    /// How many tombstones full folders have dropped since this node loaded the catalog.
+    pub fn dropped_tombstones(&self) -> u64 {
+        self.tombstones.dropped
+    }
+
     fn deletion_of_device(
         &self,
         subject: &PutSubject<'_>,
