@@ -14,7 +14,7 @@
 
 mod salvage;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl SavedPartition {
     pub(super) fn save(&mut self) -> io::Result<RecordChanges> {
         let UnsavedChanges { dropped, changed } = self.machine.take_changes();
         let mut changes = RecordChanges::default();
-        let mut released = BTreeMap::new();
+        let mut released = Vec::new();
         for (id, saved) in dropped {
             self.remove_pages(id, saved, saved.to, &mut changes, &mut released)?;
             if self.machine.queue(id).is_none() {
@@ -168,38 +168,21 @@ impl SavedPartition {
                 .writes
                 .push((key(QUEUE_KEY, &[id.0]), Some(wire::encode_queue(&queue.state, has_shared))));
         }
-        for (number, released) in released {
-            let count = self
-                .records
-                .get(&key(REFERENCE_COUNT_KEY, &[number]))?
-                .map_or(Ok(0), |count| last_number(&count))?;
-            debug_assert!(
-                released <= count,
-                "shared message {number} has {count} references, not {released}"
-            );
-            let left = Some(count.saturating_sub(released)).filter(|left| *left > 0);
-            changes.writes.push((
-                key(REFERENCE_COUNT_KEY, &[number]),
-                left.map(|left| left.to_be_bytes().to_vec().into()),
-            ));
-            if left.is_none() {
-                changes.garbage.push((key(SHARED_KEY, &[number]), key(SHARED_KEY, &[number + 1])));
-            }
-        }
+        self.release(released, &mut changes)?;
         changes
             .writes
             .push((vec![PARTITION_KEY], Some(wire::encode_partition(&self.machine.state, self.next_shared))));
         Ok(changes)
     }
 
-    /// Removes the saved pages that end before `head`, and counts the shared messages that they used.
+    /// Removes the saved pages that end before `head`, and lists the shared messages that they used.
     fn remove_pages(
         &self,
         id: QueueId,
         saved: SavedMessages,
         head: u64,
         changes: &mut RecordChanges,
-        released: &mut BTreeMap<u64, u64>,
+        released: &mut Vec<u64>,
     ) -> io::Result<()> {
         let Range { start, end } = saved.from..head.min(saved.to);
         if start >= end {
@@ -210,11 +193,35 @@ impl SavedPartition {
         if saved.has_shared {
             let (from, to) = bounds(REFERENCES_KEY);
             for found in self.records.scan(&from, &to) {
-                for number in found?.1.as_chunks().0 {
-                    *released.entry(u64::from_be_bytes(*number)).or_default() += 1;
-                }
+                released.extend(found?.1.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number)));
             }
             changes.garbage.push((from, to));
+        }
+        Ok(())
+    }
+
+    /// Releases one reference for each occurrence of a number. Consecutive messages that lose their last reference
+    /// become one garbage range, so deleting a large backlog does not write a record for each of them.
+    fn release(&self, mut released: Vec<u64>, changes: &mut RecordChanges) -> io::Result<()> {
+        released.sort_unstable();
+        let mut unused: Vec<Range<u64>> = Vec::new();
+        for references in released.chunk_by(|a, b| a == b) {
+            let (number, released) = (references[0], references.len() as u64);
+            let count_key = key(REFERENCE_COUNT_KEY, &[number]);
+            let count = self.records.get(&count_key)?.map_or(Ok(0), |count| last_number(&count))?;
+            debug_assert!(
+                released <= count,
+                "shared message {number} has {count} references, not {released}"
+            );
+            match (count.saturating_sub(released), unused.last_mut()) {
+                (0, Some(last)) if last.end == number => last.end += 1,
+                (0, _) => unused.push(number..number + 1),
+                (left, _) => changes.writes.push((count_key, Some(left.to_be_bytes().to_vec().into()))),
+            }
+        }
+        for Range { start, end } in unused {
+            let bounds = |kind| (key(kind, &[start]), key(kind, &[end]));
+            changes.garbage.extend([SHARED_KEY, REFERENCE_COUNT_KEY].map(bounds));
         }
         Ok(())
     }

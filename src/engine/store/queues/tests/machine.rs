@@ -176,6 +176,18 @@ fn a_message_for_many_queues_is_saved_once_and_one_that_is_consumed_soon_never()
     assert_eq!(bench.read(99, 0), [message(vec![7; 100_000])]);
 }
 
+#[test]
+fn deleting_a_backlog_of_shared_messages_writes_no_record_for_each_message() {
+    let mut bench = Bench::new();
+    for _ in 0..100 {
+        bench.apply_of(None, QueueCommand::Append(vec![QueueId(1), QueueId(2)], message(vec![7; 5000])));
+    }
+    bench.save();
+    [1, 2].into_iter().for_each(|id| bench.change(id, QueueChange::Drop));
+    let changes = bench.saved.save().unwrap();
+    assert_eq!((changes.writes.len(), changes.garbage.len()), (3, 6));
+}
+
 /// A checkpoint read one reference record for each device that had received a small broadcast, or was deleted.
 #[test]
 fn a_small_broadcast_is_shared_only_by_queues_with_more_messages() {
