@@ -51,6 +51,9 @@ pub enum ApiError {
     /// A twin's stored config is not a JSON object, so it cannot be patched.
     #[error("the stored config is not a JSON object: replace it instead of merging")]
     NoDocument,
+    /// A lower session expiry or queue limit has this effect, and the caller has not allowed it.
+    #[error("the lower expiry or limit {0}; to allow that, use --discard (`discard` in the API)")]
+    Discards(String),
     /// The caller lacks the required role.
     #[error("{0}")]
     Denied(String),
@@ -122,7 +125,7 @@ impl ApiError {
             Self::Invalid(_) => Code::InvalidArgument,
             Self::Rejected(rejection) => code_of_rejection(rejection),
             Self::Publish(error) => code_of_publish_error(error),
-            Self::OperationDone { .. } | Self::NoDocument => Code::FailedPrecondition,
+            Self::OperationDone { .. } | Self::NoDocument | Self::Discards(_) => Code::FailedPrecondition,
             Self::OtherFolder { .. } => Code::AlreadyExists,
             Self::Denied(_) | Self::NeedsGlobalAdmin(_) => Code::PermissionDenied,
             Self::Revoked => Code::Unauthenticated,

@@ -17,6 +17,7 @@
 //! * [`rebalance`] plans how to spread clients over the nodes.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
+//! * [`discarding`] rejects lower limits that would delete queued messages.
 //! * [`crl`] verifies and stores certificate revocation lists.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
@@ -32,6 +33,7 @@ pub mod convert;
 pub mod credential;
 mod crl;
 mod device_csv;
+mod discarding;
 pub mod error;
 pub mod follow;
 pub mod grpc;

@@ -13,12 +13,53 @@ use rookery_proto::rookery::outputs::v1 as pb;
 use super::convert::session::drops_by_reason;
 use super::convert::timestamp;
 use super::operators::{ClusterAnswers, Operators, ask_all};
+use super::warnings::clients::duration;
 
 /// An output gets a warning once its oldest message has been queued for this long.
 const BEHIND_S: u64 = 5 * 60;
 
 /// How long the warning about dropped messages lasts.
 const DROPPED_LATELY_S: u64 = 3600;
+
+/// An output gets a warning once its backlog takes this part of its disk space, or will take all of it this soon.
+const FILLING_PPM: u32 = FULL_PPM / 4;
+const FULL_SOON_S: u64 = 24 * 3600;
+const FULL_PPM: u32 = 1_000_000;
+/// A younger backlog may be a burst, and says little about the rate.
+const ESTIMATED_FROM_S: u64 = 60;
+
+/// How full the backlog of an output without a size limit is.
+#[derive(Clone, Copy)]
+struct BacklogFill {
+    ppm: u32,
+    /// The age of the oldest message.
+    age_s: u64,
+}
+
+impl BacklogFill {
+    /// The time left if nothing is delivered, and messages keep arriving as they did since the oldest one.
+    fn full_in_s(self) -> Option<u64> {
+        let is_growing = self.age_s >= ESTIMATED_FROM_S || self.ppm >= FILLING_PPM;
+        let left = |ppm| self.age_s.max(1) * u64::from(FULL_PPM - ppm) / u64::from(ppm);
+        (is_growing && (1..FULL_PPM).contains(&self.ppm)).then(|| left(self.ppm))
+    }
+
+    fn percent(self) -> u32 {
+        self.ppm / (FULL_PPM / 100)
+    }
+
+    fn complaint(self) -> Option<String> {
+        if self.ppm >= FULL_PPM {
+            return Some("is full and rejects its messages".to_owned());
+        }
+        let left_s = self.full_in_s().filter(|left_s| self.ppm >= FILLING_PPM || *left_s < FULL_SOON_S)?;
+        Some(format!(
+            "is {}% full and will reject its messages in about {}",
+            self.percent(),
+            duration(left_s)
+        ))
+    }
+}
 
 /// The output reports of all nodes.
 pub struct NodeOutputReports(ClusterAnswers<OutputReports>);
@@ -77,8 +118,11 @@ impl OutputStatuses {
         let oldest_age_s = backlog.oldest_at.map_or(0, age_s);
         let is_behind = oldest_age_s >= BEHIND_S && !output.is_paused;
         let has_dropped = backlog.last_dropped_at.is_some_and(|at| age_s(at) < DROPPED_LATELY_S);
+        let ppm = self.parts.of(output).map(|it| it.fill_ppm).max().unwrap_or_default();
+        let fill = BacklogFill { ppm, age_s: oldest_age_s };
         let complaints = [
             output.is_paused_by_restore.then(|| RESTORED.to_owned()),
+            fill.complaint(),
             is_behind.then(|| format!("is {} minutes behind", oldest_age_s / 60)),
             (backlog.dead > 0).then(|| {
                 format!("has {} dead letter{}", backlog.dead, if backlog.dead == 1 { "" } else { "s" })
@@ -92,6 +136,8 @@ impl OutputStatuses {
             waiting: backlog.waiting,
             waiting_bytes: backlog.bytes,
             oldest_age_s,
+            fill_percent: fill.percent(),
+            full_in_s: fill.full_in_s(),
             sent: self.parts.of(output).map(|it| it.sent).sum(),
             skipped: self.parts.of(output).map(|it| it.skipped).sum(),
             ignored: self.parts.of(output).map(|it| it.ignored).sum(),
@@ -113,6 +159,25 @@ impl OutputStatuses {
             complaints: complaints.into_iter().flatten().collect(),
             silent_partitions: self.backlogs.silent_partitions.iter().copied().map(u32::from).collect(),
             silent_nodes: self.parts.0.silent_nodes.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_output_complains_at_a_quarter_or_a_day_before_it_is_full() {
+        let fill = |percent: u32, age_s| BacklogFill { ppm: percent * 10_000, age_s };
+        assert_eq!(fill(10, 3600).full_in_s(), Some(9 * 3600));
+        for quiet in [fill(0, 86_400), fill(24, 59), fill(1, 3600), fill(24, 86_400)] {
+            assert_eq!(quiet.complaint(), None);
+        }
+        for (filling, start) in
+            [(fill(10, 3600), "is 10% full"), (fill(25, 0), "is 25% full"), (fill(100, 5), "is full")]
+        {
+            assert!(filling.complaint().unwrap().starts_with(start));
         }
     }
 }

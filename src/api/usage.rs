@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::fairness::{HELD_PER_FREE, SharedResource, UsageLedger};
+use rookery_engine::domain::fairness::{HELD_PER_FREE, Holding, SharedResource, UsageLedger};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::memory::MemoryUse;
 use rookery_engine::domain::memory_parts::MemoryPart;
@@ -111,6 +111,29 @@ impl ResourceUsage {
         let reserve = (counted as f64 * self.density) as u64;
         // Temporary files must not use up the reserve. Large users leave room for them, and small users need not.
         reserve + self.transient_bytes.min(reserve * HELD_PER_FREE)
+    }
+
+    /// How much a space may still add before it is refused. What other spaces hold in `freed` counts as free.
+    pub fn headroom(
+        &self,
+        catalog: &Catalog,
+        folder: &FolderId,
+        space: &SpaceId,
+        freed: &UsageLedger,
+    ) -> u64 {
+        let own = freed.of_space(space);
+        let (freed_in_cluster, freed_in_folder) = (freed.total() - own, freed.of_folder(folder) - own);
+        // What a space adds also raises the part that it must leave free.
+        let step = Holding { space: HELD_PER_FREE, folder: HELD_PER_FREE };
+        let cost = 1.0 + catalog.competitors(folder).reserve(step) as f64 / HELD_PER_FREE as f64;
+        let in_cluster = self.limit.map_or(u64::MAX, |limit| {
+            let room = limit.saturating_sub(self.ledger.total() + self.reserve(catalog, folder, space));
+            ((room as f64 / self.density.max(f64::EPSILON) + freed_in_cluster as f64) / cost) as u64
+        });
+        let in_folder = catalog.folder_quota(folder, self.resource).map_or(u64::MAX, |quota| {
+            quota.saturating_add(freed_in_folder).saturating_sub(self.ledger.of_folder(folder))
+        });
+        in_cluster.min(in_folder)
     }
 
     /// Whether the fairness rule refuses a space, or is about to.

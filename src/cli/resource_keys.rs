@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::output::value::{Spelling, Value};
 
 /// Fields that the server fills in.
-pub const NO_KEYS: [&str; 5] = ["space_id", "id", "space_name", "created_at", "status"];
+pub const NO_KEYS: [&str; 6] = ["space_id", "id", "space_name", "created_at", "status", "discard"];
 
 /// The protobuf descriptor of `M`.
 pub fn definition<M: Name>() -> MessageDescriptor {

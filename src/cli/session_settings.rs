@@ -1,7 +1,7 @@
 //! Parses `session_expiry`, `device_queue` and `backend_queue` from flags and fleet files.
 
 use clap::Args;
-use rookery_engine::domain::amount::{self, BYTE_UNITS, FOREVER_S, TIME_UNITS, UNLIMITED};
+use rookery_engine::domain::amount::{self, AUTO, BYTE_UNITS, FOREVER_S, TIME_UNITS, UNLIMITED};
 use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -15,11 +15,11 @@ pub struct GivenSessionSettings {
     /// 7d. 0 disables persistent sessions and deletes existing ones
     #[arg(help_heading = "Persistent sessions", long = "session-expiry", value_name = "TIME", value_parser = seconds)]
     pub expiry_s: Option<u32>,
-    /// Queue limits for each session of a device or broker client; when full, the oldest message is dropped. Any of
-    /// messages=65536,bytes=16MiB,age=7d
+    /// Queue limits for each session of a device or broker client, such as messages=1000,bytes=64MiB,age=1d; when full,
+    /// the oldest message is dropped. Each defaults to auto, which keeps messages while the disk has room
     #[arg(help_heading = "Persistent sessions", long, value_name = "KEY=VALUE,...", value_parser = limits)]
     pub device_queue: Option<pb::QueueLimits>,
-    /// Queue limits for each session of a registry's backend. Any of messages=unlimited,bytes=1GiB,age=7d
+    /// The same for each session of a registry's backend, and for shared subscriptions
     #[arg(help_heading = "Persistent sessions", long, value_name = "KEY=VALUE,...", value_parser = limits)]
     pub backend_queue: Option<pb::QueueLimits>,
 }
@@ -30,11 +30,11 @@ pub enum SettingError {
     /// Invalid `session_expiry`.
     #[error("must be a whole number of s, m, h or d such as 12h or 7d, or 0, or unlimited")]
     Expiry,
-    #[error("must be a whole number of s, m, h or d such as 12h or 7d, at least 1s, or unlimited")]
+    #[error("must be a whole number of s, m, h or d such as 12h or 7d, at least 1s, or unlimited, or auto")]
     Age,
-    #[error("must be a whole number of bytes, KiB, MiB or GiB such as 16MiB, at least 1")]
+    #[error("must be a whole number of bytes, KiB, MiB or GiB such as 16MiB, at least 1, or auto")]
     Bytes,
-    #[error("must be a positive integer, or unlimited")]
+    #[error("must be a positive integer, or unlimited, or auto")]
     Messages,
     /// A queue limit flag has a malformed, unknown or repeated key.
     #[error("must list messages, bytes or age, each at most once, such as messages=1000,bytes=16MiB,age=7d")]
@@ -64,18 +64,23 @@ pub fn seconds(text: &str) -> Result<u32, SettingError> {
 pub fn set_limit(limits: &mut pb::QueueLimits, key: &str, text: &str) -> Result<(), SettingError> {
     // Reject 0, which users could mean as either "nothing" or "no limit".
     let positive = |units| amount::parse(text, units, 1).filter(|number| *number > 0);
+    let (is_given, is_auto) = match key {
+        "messages" => (limits.messages.is_some(), &mut limits.auto_messages),
+        "bytes" => (limits.bytes.is_some(), &mut limits.auto_bytes),
+        "age" => (limits.age_s.is_some(), &mut limits.auto_age),
+        _ => return Err(SettingError::Keys),
+    };
     match key {
-        "messages" if limits.messages.is_none() => {
+        _ if is_given || is_auto.is_some() => return Err(SettingError::Keys),
+        _ if text.trim().eq_ignore_ascii_case(AUTO) => *is_auto = Some(true),
+        "messages" => {
             let unlimited = text.trim().eq_ignore_ascii_case(UNLIMITED).then_some(0);
             limits.messages = Some(unlimited.or_else(|| positive(&[])).ok_or(SettingError::Messages)?);
         }
-        "bytes" if limits.bytes.is_none() => {
+        "bytes" => {
             limits.bytes = Some(positive(&BYTE_UNITS).ok_or(SettingError::Bytes)?);
         }
-        "age" if limits.age_s.is_none() => {
-            limits.age_s = Some(seconds(text).ok().filter(|age| *age > 0).ok_or(SettingError::Age)?);
-        }
-        _ => return Err(SettingError::Keys),
+        _ => limits.age_s = Some(seconds(text).ok().filter(|age| *age > 0).ok_or(SettingError::Age)?),
     }
     Ok(())
 }
@@ -98,14 +103,24 @@ impl GivenSessionSettings {
         Self { expiry_s: Some(expiry_s), ..Self::default() }
     }
 
-    /// Unsets the values that equal the defaults of a new registry or broker.
+    /// Whether any limit is `auto`, which a server before format 11 would ignore.
+    pub fn has_auto(self) -> bool {
+        let queues = [self.device_queue, self.backend_queue].into_iter().flatten();
+        queues.flat_map(|it| [it.auto_messages, it.auto_bytes, it.auto_age]).any(|it| it == Some(true))
+    }
+
+    /// Unsets the values that equal the defaults of a new registry or broker. A server that sets no `auto_` flag reports
+    /// the defaults as numbers.
     #[must_use]
     pub fn without_defaults(self) -> Self {
         let differing = |given: Option<pb::QueueLimits>, usual: QueueLimits| {
+            let pb::QueueLimits { messages, bytes, age_s, auto_messages, auto_bytes, auto_age } = given?;
             let limits = pb::QueueLimits {
-                messages: given?.messages.filter(|it| *it != usual.messages_max.unwrap_or(0)),
-                bytes: given?.bytes.filter(|it| *it != usual.bytes_max),
-                age_s: given?.age_s.filter(|it| *it != usual.age_max_s),
+                messages: messages
+                    .filter(|it| auto_messages.is_some() || *it != usual.messages_max.unwrap_or(0)),
+                bytes: bytes.filter(|it| auto_bytes.is_some() || *it != usual.bytes_max),
+                age_s: age_s.filter(|it| auto_age.is_some() || *it != usual.age_max_s),
+                ..pb::QueueLimits::default()
             };
             (limits != pb::QueueLimits::default()).then_some(limits)
         };
@@ -136,10 +151,20 @@ mod tests {
 
     #[test]
     fn limits_are_any_of_three_keys() {
-        let all = pb::QueueLimits { messages: Some(0), bytes: Some(16 << 20), age_s: Some(43_200) };
+        let all = pb::QueueLimits {
+            messages: Some(0),
+            bytes: Some(16 << 20),
+            age_s: Some(43_200),
+            ..Default::default()
+        };
         assert_eq!(limits("messages=unlimited, bytes=16 MiB,age=12h"), Ok(all));
         assert_eq!(limits("messages=5"), Ok(pb::QueueLimits { messages: Some(5), ..Default::default() }));
-        for wrong in ["", "100", "size=1", "age=1s,age=2s", "messages=65,536"] {
+        assert_eq!(
+            limits("bytes=Auto"),
+            Ok(pb::QueueLimits { auto_bytes: Some(true), ..Default::default() })
+        );
+        for wrong in ["", "100", "size=1", "size=auto", "age=auto,age=1s", "age=1s,age=2s", "messages=65,536"]
+        {
             assert_eq!(limits(wrong), Err(SettingError::Keys), "{wrong}");
         }
         for wrong in ["messages=0", "messages=1k", "bytes=0", "bytes=16MB", "bytes=unlimited", "age=0"] {

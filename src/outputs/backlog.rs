@@ -21,6 +21,8 @@ pub struct OutputBacklog {
     pub oldest_at: Option<Timestamp>,
     /// Dead letters.
     pub dead: u64,
+    pub dead_bytes: u64,
+    pub oldest_dead_at: Option<Timestamp>,
     /// Messages and dead letters that were dropped at the limits.
     pub dropped: u64,
     /// The time of the latest drop.
@@ -85,6 +87,8 @@ impl OutputBacklogs {
         } else {
             sum.dead_letter_totals.add(&totals);
             sum.dead += report.messages;
+            sum.dead_bytes += report.bytes;
+            sum.oldest_dead_at = sum.oldest_dead_at.into_iter().chain(report.oldest_at).min();
         }
         sum.dropped += report.dropped;
         sum.last_dropped_at = sum.last_dropped_at.max(report.last_dropped_at);

@@ -139,7 +139,13 @@ fn is_passing(error: &PublisherError) -> bool {
     let PublisherError::NotStored(StoreError::Rejected(rejection)) = error else { return false };
     match rejection {
         Rejection::TooMany { limit, .. } => {
-            matches!(limit, Limit::Memory | Limit::FairShare(QueueBytes) | Limit::FolderQuota(QueueBytes))
+            matches!(
+                limit,
+                Limit::Memory
+                    | Limit::QueueDisk
+                    | Limit::FairShare(QueueBytes)
+                    | Limit::FolderQuota(QueueBytes)
+            )
         }
         _ => matches!(rejection, Rejection::SpoolFull | Rejection::PartMissing),
     }

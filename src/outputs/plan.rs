@@ -79,7 +79,7 @@ pub(crate) async fn plan(
     fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
-    if definition.queue.bytes_max > bytes_max && keys.pointer("/queue/bytes").is_some() {
+    if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes {
         let rule = format!(
             "must be at most {}, as quotas.output_queue_bytes_max says",
             amount::text(bytes_max, &BYTE_UNITS)
@@ -132,6 +132,7 @@ pub(crate) async fn plan(
         removed_filters,
         intake: definition.intake,
         limits: definition.queue,
+        stated_limits: definition.stated_limits,
         is_paused: before.is_some_and(|it| it.is_paused),
         is_paused_by_restore: false,
         is_trusted,

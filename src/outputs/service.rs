@@ -244,6 +244,13 @@ impl Outputs {
         self.health.lock().iter().map(|(id, health)| (*id, Arc::clone(health))).collect()
     }
 
+    /// How much of its disk space an output's backlog takes, from 0 to 1.
+    pub fn fill(&self, id: QueueId) -> f64 {
+        let environment = &self.host.environment;
+        let space = environment.catalog.read(|catalog| Some(catalog.output_of_queue(id)?.space.clone()));
+        space.and_then(|it| environment.spaces.find(&it)).map_or(0.0, |it| it.queue_allowance.fill(id))
+    }
+
     /// Like [`Self::health`], as a response for another node. Only one report lists records, which bounds the size.
     pub fn reports(&self, ignored_names_of: Option<u64>) -> OutputReports {
         let report = |(id, health): (QueueId, Arc<OutputHealth>)| {
@@ -261,6 +268,7 @@ impl Outputs {
                 unroutable: health.unroutable.load(Ordering::Relaxed),
                 unroutable_records: if lists_records { health.unroutable_records.list() } else { Vec::new() },
                 failing: failing as u64,
+                fill_ppm: (self.fill(id) * 1e6) as u32,
                 problem,
                 answer,
             }

@@ -128,14 +128,17 @@ fn a_change_of_settings_leaves_the_others_and_refuses_empty_queues() {
         let all = service.update_settings(with(unlimited)).await.expect("it is valid").into_inner();
         let week = Some(604_800);
         assert_eq!(all.session_expiry_s, week);
+        let (on, off) = (Some(true), Some(false));
+        let auto =
+            fleet::QueueLimits { auto_messages: on, auto_bytes: on, auto_age: on, ..Default::default() };
         assert_eq!(
             all.device_queue,
-            Some(fleet::QueueLimits { bytes: Some(16 << 20), age_s: week, ..unlimited })
+            Some(fleet::QueueLimits { messages: Some(0), auto_messages: off, ..auto })
         );
-        assert_eq!(
-            all.backend_queue,
-            Some(fleet::QueueLimits { bytes: Some(1 << 30), age_s: week, ..unlimited })
-        );
+        assert_eq!(all.backend_queue, Some(auto));
+        let edited = fleet::QueueLimits { bytes: Some(16 << 20), ..auto };
+        let all = service.update_settings(with(edited)).await.expect("it is valid").into_inner();
+        assert_eq!(all.device_queue, Some(fleet::QueueLimits { auto_bytes: off, ..edited }));
         for (wrong, field) in [
             (fleet::QueueLimits { bytes: Some(0), ..unlimited }, "device_queue.bytes"),
             (fleet::QueueLimits { age_s: Some(0), ..unlimited }, "device_queue.age_s"),

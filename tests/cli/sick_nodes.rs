@@ -161,7 +161,7 @@ fn downtime_expires_nothing_but_running_time_does() {
     let dropped = || ops::metric(&node, "rookery_queue_dropped_total{reason=\"age\"}");
     assert_eq!(dropped(), Some(0.0));
 
-    run(&node, &["broker", "update", "plant", "--device-queue", "age=1s"]);
+    run(&node, &["broker", "update", "plant", "--device-queue", "age=1s", "--discard"]);
     block_on(until("the messages are dropped", || dropped() == Some(2.0 * SESSIONS as f64)));
     run(&node, &["broker", "update", "plant", "--session-expiry", "1s"]);
     block_on(until("the sessions expire", || ops::metric(&node, "rookery_sessions_offline") == Some(0.0)));

@@ -443,7 +443,7 @@ def sleeping_device():
     with Browser(PLAN["url"]) as browser:
         browser.sign_in(PLAN["token"])
         browser.open(f"registries/{registry['id']}")
-        browser.says("65,536 messages · 16 MiB · 7 days")
+        browser.says("while the disk has room")
         browser.press("Edit limits")
         browser.write("Session expiry", "1.5")
         browser.press("Save")
@@ -451,7 +451,7 @@ def sleeping_device():
         browser.write("Session expiry", "2")
         browser.visible("[name=deviceQueueMessages]")[0].send_keys(Keys.CONTROL, "a", Keys.NULL, "2")
         browser.press("Save")
-        browser.says("2 messages · 16 MiB · 7 days")
+        browser.says("2 messages · while the disk has room")
         assert call("GET", f"/rookery/v1/spaces/{registry['id']}/settings")["sessionExpiryS"] == 2 * 86400
 
         login = ["-h", "localhost", "-p", str(PLAN["mqtts"]), "--cafile", PLAN["ca"], "-u", device["id"], "-P", password]

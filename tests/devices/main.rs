@@ -372,6 +372,14 @@ cases!(reader {
     the_previous_cli_gains_nothing,
 });
 
+cases!(backlogs {
+    a_full_output_rejects_only_its_messages,
+    a_forgotten_session_gives_way,
+    stored_messages_obey_the_disk_reserve,
+    lower_limits_need_discard,
+    old_defaults_become_auto,
+});
+
 cases!(sharing {
     noisy_neighbor,
     memory_below_the_quotas,

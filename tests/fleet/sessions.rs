@@ -44,6 +44,10 @@ fn settings_of_sessions_are_applied_changed_and_exported() {
     assert_eq!(plant["device_queue"], json!({"messages": 5, "bytes": "64KiB"}), "the other limit stays");
     let (code, plan, _) = site.run(&["apply", "-f", &file, "--dry-run"]);
     assert!(code == 3 && plan.contains("session_expiry") && plan.contains("device_queue"), "{plan}");
+    let plant = site.json(&["registry", "update", "plant", "--device-queue", "messages=auto,bytes=16MiB"]);
+    assert_eq!(plant["device_queue"], json!({"bytes": "16MiB"}), "what auto guarantees can be stated too");
+    site.apply(&site.write("auto.yaml", "registries: [{name: plant, backend_queue: {age: auto}}]"));
+    assert_eq!(site.json(&["registry", "get", "plant"]).get("backend_queue"), None);
     let (code, _, complaint) = site.run(&["broker", "update", "bus", "--device-queue", "messages=0"]);
     assert!(code == 2 && complaint.contains("messages must be a positive integer"), "{complaint}");
     let (code, _, complaint) = site.run(&["broker", "create", "late", "--session-expiry", "1h", "--async"]);

@@ -525,6 +525,9 @@ pub struct Settings {
     /// The queue limits for each persistent session of a registry's backend.
     #[prost(message, optional, tag = "5")]
     pub backend_queue: ::core::option::Option<QueueLimits>,
+    /// In an update, allows a lower expiry or limit that deletes queued messages. Never stored.
+    #[prost(bool, tag = "340")]
+    pub discard: bool,
     /// Registries only. Turns every QoS 1 publish to a device's `commands` topic into a command that expires after this
     /// many seconds. 0, the default, disables the mailbox. At most 30 days.
     #[prost(uint32, optional, tag = "6")]
@@ -562,8 +565,8 @@ impl ::prost::Name for Settings {
         "type.googleapis.com/rookery.fleet.v1.Settings".into()
     }
 }
-/// The limits of a persistent session's queue. Exceeding one drops the oldest messages. An update leaves absent fields
-/// unchanged.
+/// The limits of a persistent session's queue. Exceeding one drops the oldest messages. Each limit is either a number or
+/// `auto`, the default. In an update, a number wins over its `auto_` flag, and a limit with neither stays unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QueueLimits {
     /// The maximum number of messages; 0 means unlimited.
@@ -575,6 +578,15 @@ pub struct QueueLimits {
     /// The maximum time that a message stays queued; at least 1.
     #[prost(uint32, optional, tag = "3")]
     pub age_s: ::core::option::Option<u32>,
+    /// The number of messages is limited only while an `auto_bytes` queue is trimmed to its guaranteed size.
+    #[prost(bool, optional, tag = "340")]
+    pub auto_messages: ::core::option::Option<bool>,
+    /// The queue is trimmed only while its registry or broker holds three quarters of its share of the disk.
+    #[prost(bool, optional, tag = "341")]
+    pub auto_bytes: ::core::option::Option<bool>,
+    /// The age limit is seven days or `session_expiry_s`, whichever is longer.
+    #[prost(bool, optional, tag = "342")]
+    pub auto_age: ::core::option::Option<bool>,
 }
 impl ::prost::Name for QueueLimits {
     const NAME: &'static str = "QueueLimits";
@@ -736,7 +748,8 @@ pub mod settings_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Updates the specified settings and returns all settings. Changes also apply to connected clients.
+        /// Updates the specified settings and returns all settings. Changes also apply to connected clients. Fails with
+        /// FAILED_PRECONDITION if a lower expiry or limit would delete queued messages now, unless `discard` is set.
         pub async fn update_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::Settings>,
@@ -791,7 +804,8 @@ pub mod settings_service_server {
             &self,
             request: Request<super::GetSettingsRequest>,
         ) -> impl Future<Output = Result<Response<super::Settings>, Status>> + Send;
-        /// Updates the specified settings and returns all settings. Changes also apply to connected clients.
+        /// Updates the specified settings and returns all settings. Changes also apply to connected clients. Fails with
+        /// FAILED_PRECONDITION if a lower expiry or limit would delete queued messages now, unless `discard` is set.
         fn update_settings(
             &self,
             request: Request<super::Settings>,
@@ -932,6 +946,9 @@ pub struct ApplyOptions {
     /// The default folder for registries and brokers.
     #[prost(string, tag = "4")]
     pub folder_id: ::prost::alloc::string::String,
+    /// Allows a lower session expiry or queue limit that deletes queued messages. Otherwise such an object is rejected.
+    #[prost(bool, tag = "340")]
+    pub discard: bool,
     /// Rejects each object that lists a deleted or pruned device or credential, with the `field` `no_revive`. Except in a
     /// dry run, the server first reads and checks all objects, up to 32 MiB. If it rejects one, it changes nothing and
     /// fails the call with FAILED_PRECONDITION.

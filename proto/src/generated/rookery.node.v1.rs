@@ -174,6 +174,12 @@ pub struct NodeUsage {
     /// Empty before release 0.9.0.
     #[prost(message, repeated, tag = "241")]
     pub memory_parts: ::prost::alloc::vec::Vec<super::super::admin::v1::MemoryPartUsage>,
+    /// The outputs, dead letter queues and shared subscriptions in `queue_bytes`, except for small ones.
+    #[prost(message, repeated, tag = "340")]
+    pub joint_queues: ::prost::alloc::vec::Vec<JointQueueUsage>,
+    /// The sessions in `queue_bytes` whose `auto` queues exceed their guaranteed size.
+    #[prost(message, repeated, tag = "341")]
+    pub grown_sessions: ::prost::alloc::vec::Vec<SessionSizeClass>,
 }
 impl ::prost::Name for NodeUsage {
     const NAME: &'static str = "NodeUsage";
@@ -183,6 +189,46 @@ impl ::prost::Name for NodeUsage {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.NodeUsage".into()
+    }
+}
+/// A backlog that is spread over the partitions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JointQueueUsage {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The bytes in each partition that the node leads.
+    #[prost(uint64, repeated, tag = "2")]
+    pub bytes: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for JointQueueUsage {
+    const NAME: &'static str = "JointQueueUsage";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.JointQueueUsage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.JointQueueUsage".into()
+    }
+}
+/// Session queues of about the same size.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionSizeClass {
+    #[prost(string, tag = "1")]
+    pub space_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub queues: u64,
+    /// The total of these queues.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+impl ::prost::Name for SessionSizeClass {
+    const NAME: &'static str = "SessionSizeClass";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.SessionSizeClass".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.SessionSizeClass".into()
     }
 }
 /// Requests the backlogs of specific sessions. The response is `backlogs`, which omits sessions that have ended.
@@ -698,6 +744,9 @@ pub mod output_reports {
         pub unroutable_records: ::prost::alloc::vec::Vec<
             super::super::super::outputs::v1::UnroutableRecord,
         >,
+        /// How full the backlog is, in millionths. 0 for an output with a size limit.
+        #[prost(uint32, tag = "340")]
+        pub fill_ppm: u32,
     }
     impl ::prost::Name for Report {
         const NAME: &'static str = "Report";

@@ -53,6 +53,9 @@ pub struct Output {
     pub retry: ::core::option::Option<output::Retry>,
     #[prost(message, optional, tag = "13")]
     pub queue: ::core::option::Option<output::Queue>,
+    /// In `Put`, allows a lower `queue` limit that deletes messages or dead letters. Never stored.
+    #[prost(bool, tag = "340")]
+    pub discard: bool,
     /// The generated ID, which labels the output's metrics. Requests ignore `id`, `space_name`, `created_at` and `status`.
     #[prost(string, tag = "30")]
     pub id: ::prost::alloc::string::String,
@@ -107,7 +110,7 @@ pub mod output {
             "type.googleapis.com/rookery.outputs.v1.Output.Retry".into()
         }
     }
-    /// Queue limits. When either is exceeded, the oldest messages are dropped and counted.
+    /// Optional queue limits. When either is exceeded, the oldest messages are dropped and counted.
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Queue {
@@ -483,15 +486,22 @@ pub struct OutputStatus {
     /// The current number of dead letters.
     #[prost(uint64, tag = "7")]
     pub dead: u64,
-    /// Messages and dead letters that were dropped because of the queue limits.
+    /// Messages and dead letters that were dropped at a limit, or because the backlog was full.
     #[prost(uint64, tag = "8")]
     pub dropped: u64,
+    /// How much of its disk space the backlog takes. At 100, matching messages are rejected. 0 if `queue.bytes` is set.
+    #[prost(uint32, tag = "340")]
+    pub fill_percent: u32,
+    /// An estimate of the time until the backlog is full. Absent if the output keeps up, or is full.
+    #[prost(uint64, optional, tag = "341")]
+    pub full_in_s: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "9")]
     pub last_dropped_at: ::core::option::Option<::prost_types::Timestamp>,
     /// Why the output is retrying. Only editors see the target's response.
     #[prost(string, tag = "10")]
     pub problem: ::prost::alloc::string::String,
-    /// Warnings: the output is five minutes behind, has dead letters, or has dropped messages in the last hour.
+    /// Warnings: the output is five minutes behind, is filling its disk space, has dead letters, or has dropped messages
+    /// in the last hour.
     #[prost(string, repeated, tag = "11")]
     pub complaints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Topic filters that match no existing device.
@@ -1051,7 +1061,8 @@ pub mod output_service_client {
             self
         }
         /// Creates an output, or replaces all its settings. The output receives every matching message that is accepted after
-        /// the call returns. Fails with PERMISSION_DENIED if the target requires a global admin and the caller is not one.
+        /// the call returns. Fails with PERMISSION_DENIED if the target requires a global admin and the caller is not one, and
+        /// with FAILED_PRECONDITION if a lower `queue` limit would delete messages now, unless `discard` is set.
         pub async fn put(
             &mut self,
             request: impl tonic::IntoRequest<super::Output>,
@@ -1454,7 +1465,8 @@ pub mod output_service_server {
     /// methods require EDITOR. No method returns a secret.
     pub trait OutputService: Send + Sync + 'static {
         /// Creates an output, or replaces all its settings. The output receives every matching message that is accepted after
-        /// the call returns. Fails with PERMISSION_DENIED if the target requires a global admin and the caller is not one.
+        /// the call returns. Fails with PERMISSION_DENIED if the target requires a global admin and the caller is not one, and
+        /// with FAILED_PRECONDITION if a lower `queue` limit would delete messages now, unless `discard` is set.
         fn put(
             &self,
             request: Request<super::Output>,

@@ -189,6 +189,13 @@ pub mod session_settings {
         pub bytes_max: ::core::option::Option<u64>,
         #[prost(uint32, optional, tag = "4")]
         pub age_max_s: ::core::option::Option<u32>,
+        /// A value that equals the default of format 10 means `auto`, unless it is marked as exact. From format 11 on.
+        #[prost(bool, tag = "340")]
+        pub has_exact_messages: bool,
+        #[prost(bool, tag = "341")]
+        pub has_exact_bytes: bool,
+        #[prost(bool, tag = "342")]
+        pub has_exact_age: bool,
     }
     impl ::prost::Name for Queue {
         const NAME: &'static str = "Queue";
@@ -5290,7 +5297,7 @@ pub struct QueueCommand {
     pub queue: u64,
     #[prost(
         oneof = "queue_command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 70, 100, 101, 102, 103, 104"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 70, 100, 101, 102, 103, 104, 340"
     )]
     pub body: ::core::option::Option<queue_command::Body>,
 }
@@ -5644,6 +5651,9 @@ pub mod queue_command {
         AddMissed(Missed),
         #[prost(message, tag = "104")]
         RemoveMissed(Missed),
+        /// The time at which a full output missed a message. From format 11 on.
+        #[prost(fixed64, tag = "340")]
+        Overflow(u64),
     }
 }
 impl ::prost::Name for QueueCommand {

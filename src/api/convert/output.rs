@@ -16,7 +16,16 @@ use crate::api::validate::FieldViolation;
 /// If a value cannot be represented in JSON, such as a number that is not finite.
 pub fn keys_of(output: pb::Output) -> Result<Json, FieldViolation> {
     let (space_id, name, id, space_name) = Default::default();
-    keys::to_json(&pb::Output { space_id, name, id, space_name, created_at: None, status: None, ..output })
+    keys::to_json(&pb::Output {
+        space_id,
+        name,
+        id,
+        space_name,
+        discard: false,
+        created_at: None,
+        status: None,
+        ..output
+    })
 }
 
 /// Converts an output's name and settings. Ignores unknown settings from later releases.

@@ -1,7 +1,7 @@
 //! Converts the settings of registries and brokers.
 
 use rookery_engine::domain::catalog::{QueueLimitsPatch, SpaceSettingsPatch};
-use rookery_engine::domain::queue::QueueLimits;
+use rookery_engine::domain::queue::policy::{LimitSetting, QueueSettings};
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_engine::domain::silent_after::SilentAfter;
 use rookery_proto::rookery::fleet::v1 as pb;
@@ -78,19 +78,34 @@ fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch
     match limits {
         pb::QueueLimits { bytes: Some(0), .. } => zero("bytes"),
         pb::QueueLimits { age_s: Some(0), .. } => zero("age_s"),
-        pb::QueueLimits { messages, bytes, age_s } => Ok(QueueLimitsPatch {
-            messages_max: messages.map(|count| (count > 0).then_some(count)),
-            bytes_max: bytes,
-            age_max_s: age_s,
-        }),
+        pb::QueueLimits { messages, bytes, age_s, auto_messages, auto_bytes, auto_age } => {
+            Ok(QueueLimitsPatch {
+                messages_max: limit_setting(
+                    messages.map(|count| (count > 0).then_some(count)),
+                    auto_messages,
+                ),
+                bytes_max: limit_setting(bytes, auto_bytes),
+                age_max_s: limit_setting(age_s, auto_age),
+            })
+        }
     }
 }
 
+/// The value wins, so that a caller can add it to the settings that it has read.
+fn limit_setting<T>(value: Option<T>, is_auto: Option<bool>) -> Option<LimitSetting<T>> {
+    value.map(LimitSetting::Exact).or((is_auto == Some(true)).then_some(LimitSetting::Auto))
+}
+
 /// Converts queue limits for a response.
-pub fn limits_to_pb(limits: QueueLimits) -> pb::QueueLimits {
+pub fn limits_to_pb(limits: QueueSettings) -> pb::QueueLimits {
+    let messages = limits.messages_max.exact().map(|max| max.unwrap_or(0));
+    let (bytes, age_s) = (limits.bytes_max.exact(), limits.age_max_s.exact());
     pb::QueueLimits {
-        messages: Some(limits.messages_max.unwrap_or(0)),
-        bytes: Some(limits.bytes_max),
-        age_s: Some(limits.age_max_s),
+        messages,
+        bytes,
+        age_s,
+        auto_messages: Some(messages.is_none()),
+        auto_bytes: Some(bytes.is_none()),
+        auto_age: Some(age_s.is_none()),
     }
 }

@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, Call, accept, limit, space_of};
 use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb, keys_without_header_values};
 use crate::api::convert::timestamp;
+use crate::api::discarding;
 use crate::api::error::ApiError;
 use crate::api::names;
 use crate::api::operators::ask_all;
@@ -135,9 +136,13 @@ impl OutputApi {
 impl OutputService for OutputApi {
     async fn put(&self, request: Request<pb::Output>) -> Result<Response<pb::Output>, Status> {
         let (call, request) = accept(request)?;
+        let discards = request.discard;
         let plan = self.plan(&call, request).await?;
         let outputs = &self.backend.outputs;
         if plan.changes() {
+            if !discards {
+                discarding::check_output(outputs, &self.backend.catalog.view(), &plan.output).await?;
+            }
             let command = outputs.command(&plan, true).await.map_err(ApiError::from)?;
             outputs.change(&command).await.map_err(ApiError::from)?;
         }

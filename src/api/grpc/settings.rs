@@ -4,6 +4,7 @@ use rookery_engine::domain::catalog::{
     AttributesPatch, Change, SpaceSetting, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
 };
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
@@ -11,6 +12,7 @@ use super::call::{Backend, accept};
 use crate::api::convert::settings::{
     limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
 };
+use crate::api::discarding;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
@@ -34,6 +36,7 @@ impl SettingsApi {
                 session_expiry_s: Some(sessions.expiry_s),
                 device_queue: Some(limits_to_pb(sessions.device_queue)),
                 backend_queue: Some(limits_to_pb(sessions.backend_queue)),
+                discard: false,
                 mailbox_s: is_registry.then_some(sessions.mailbox_s),
                 reject_expired_certificates: is_registry.then_some(sessions.reject_expired_certificates),
                 disconnect_expired_certificates: is_registry
@@ -76,7 +79,7 @@ impl SettingsService for SettingsApi {
         let wanted = refused_publish(request.refused_publish).map_err(ApiError::from)?;
         let sessions = sessions_patch(request.session_expiry_s, request.device_queue, request.backend_queue)
             .map_err(ApiError::from)?;
-        let sessions = SpaceSettingsPatch {
+        let mut sessions = SpaceSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
             disconnect_expired_certificates: request.disconnect_expired_certificates,
@@ -90,8 +93,15 @@ impl SettingsService for SettingsApi {
             // Another node may have just created the registry or broker.
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
         }
+        let (Backend { catalog, queues, .. }, space) = (&self.backend, self.find(&request.space_id)?.0);
+        if !catalog.supports(Feature::AUTO_QUEUES) {
+            sessions.fit_queues_to_format_10();
+        }
+        if !request.discard {
+            discarding::check_settings(queues, catalog.view(), space.clone(), &sessions).await?;
+        }
         let attributes = AttributesPatch { refused_publish: wanted, sessions, ..AttributesPatch::default() };
-        let change = match self.find(&request.space_id)?.0 {
+        let change = match space {
             SpaceId::Registry(id) => {
                 Change::UpdateRegistry(UpdateRegistry { id, attributes, log_options: None })
             }

@@ -186,7 +186,7 @@ pub(super) fn age_s(at: Timestamp) -> u64 {
     clock::now().seconds().saturating_sub(at.seconds())
 }
 
-pub(super) fn duration(seconds: u64) -> String {
+pub(in crate::api) fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),

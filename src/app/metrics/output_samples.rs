@@ -27,6 +27,9 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
         let paused = all
             .iter()
             .map(|it| (vec![("output", it.id.to_string())], SampleValue::Gauge(it.is_paused.into())));
+        let fills = all.iter().map(|it| {
+            (vec![("output", it.id.to_string())], SampleValue::Gauge((outputs.fill(it.id) * 100.0) as u64))
+        });
         vec![
             messages(&outputs, queues.metrics()),
             ignored_rows(&outputs),
@@ -35,6 +38,11 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
                 name: "rookery_output_paused",
                 help: "1 while an `output` is paused",
                 values: paused.collect(),
+            },
+            Family {
+                name: "rookery_output_fill_percent",
+                help: "How much of its disk space the backlog of an `output` takes; at 100, its messages are rejected",
+                values: fills.collect(),
             },
             gauge(
                 "rookery_output_waiting_messages",

@@ -20,11 +20,14 @@ use rookery_engine::observe::memory;
 use rookery_engine::store::Store;
 use rookery_outputs::definition::local::LocalTargetKind;
 use rookery_proto::rookery::admin::v1::MemoryPartUsage;
-use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
+use rookery_proto::rookery::node::v1::{
+    AskUsage, JointQueueUsage, NodeUsage, SessionSizeClass, answer, question,
+};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
 use super::memory_parts;
+use super::queue_pressure::{self, PressureGauges};
 use crate::api::usage::{ResourceUsage, memory_of};
 use crate::app::questions::ask_node;
 
@@ -48,6 +51,8 @@ struct QueuedBytes {
     total: HashMap<SpaceId, u64>,
     /// The part that is queued for outputs which publish into their own space. Excludes dead letters.
     of_local_outputs: HashMap<SpaceId, u64>,
+    joint_queues: Vec<JointQueueUsage>,
+    grown_sessions: Vec<SessionSizeClass>,
 }
 
 /// Enforces fair shares of memory and queue disk space on this node.
@@ -62,6 +67,7 @@ pub struct SharingMonitor {
     socket_bytes: Mutex<u64>,
     peer_memory: Mutex<Vec<MemoryUse>>,
     queue_bytes: Mutex<QueuedBytes>,
+    pressure: Mutex<PressureGauges>,
     reports: Mutex<Arc<Vec<(String, NodeUsage)>>>,
 }
 
@@ -82,6 +88,7 @@ impl SharingMonitor {
             socket_bytes: Mutex::default(),
             peer_memory: Mutex::default(),
             queue_bytes: Mutex::default(),
+            pressure: Mutex::default(),
             reports: Mutex::default(),
         }
     }
@@ -101,6 +108,8 @@ impl SharingMonitor {
         NodeUsage {
             queue_bytes: queued.total.into_iter().map(entry).collect(),
             local_output_bytes: queued.of_local_outputs.into_iter().map(entry).collect(),
+            joint_queues: queued.joint_queues,
+            grown_sessions: queued.grown_sessions,
             disk_room_bytes: known(self.environment.queues.disk_room(u64::MAX)),
             disk_used_bytes: if_limiting(status.disk_total_bytes.saturating_sub(status.disk_free_bytes)),
             connections_max: self.environment.spaces.connections_max.get().copied().unwrap_or_default(),
@@ -199,12 +208,18 @@ impl SharingMonitor {
             let output = catalog.output_of_queue(*id).filter(|output| output.id == *id)?;
             LocalTargetKind::of(output).map(|_| (output.space.clone(), backlog.bytes))
         });
-        *self.queue_bytes.lock() = QueuedBytes { total, of_local_outputs: sum_by_space(local) };
+        *self.queue_bytes.lock() = QueuedBytes {
+            total,
+            of_local_outputs: sum_by_space(local),
+            joint_queues: queue_pressure::joint_queues(metrics),
+            grown_sessions: queue_pressure::grown_sessions(metrics),
+        };
     }
 
     fn limit_queues(&self, catalog: &Catalog, reports: &[(String, NodeUsage)]) {
         let whole = ResourceUsage::new(SharedResource::QueueBytes, catalog, reports);
         let draining = whole.without_local_outputs(catalog, reports);
+        self.pressure.lock().update(&self.environment.spaces, catalog, &whole, reports);
         for space in self.environment.spaces.all() {
             let Some(folder) = catalog.folder_of_space(&space.id) else { continue };
             let quota = catalog.folder_quota(folder, SharedResource::QueueBytes);

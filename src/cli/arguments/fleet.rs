@@ -46,6 +46,9 @@ pub struct ApplyArguments {
     /// Leave these labels of existing devices as they are, in addition to `kept_labels`. The file sets all others
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = label_key)]
     pub keep_labels: Vec<String>,
+    /// Allow a lower session expiry or queue limit that deletes queued messages
+    #[arg(long)]
+    pub discard: bool,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,

@@ -178,6 +178,9 @@ pub struct UpdateResource {
     pub refused_publish: Option<RefusedPublishArgument>,
     #[command(flatten)]
     pub sessions: GivenSessionSettings,
+    /// Allow a lower session expiry or queue limit that deletes queued messages
+    #[arg(help_heading = "Persistent sessions", long)]
+    pub discard: bool,
     #[command(flatten)]
     pub log: LogArguments,
     #[command(flatten)]

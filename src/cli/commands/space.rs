@@ -1,6 +1,7 @@
 //! `create`, `get` and `update` of registries and brokers, including the settings that the Yandex API lacks.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
@@ -81,7 +82,13 @@ impl CommandContext {
         // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
         self.approve_settings(&id, arguments.sessions, registry, retained).await?;
-        if let Some(request) = settings {
+        if let Some(mut request) = settings {
+            if arguments.sessions.has_auto() {
+                self.client.require_feature(Feature::AUTO_QUEUES).await?;
+            }
+            if arguments.discard {
+                request["discard"] = json!(true);
+            }
             // A literal `--id` is not checked yet, and could belong to another kind of resource.
             kind.find(&mut self.client, &Reference::Id(id.clone())).await?;
             self.update_settings(&id, request).await?;
@@ -152,7 +159,16 @@ fn settings_request(
     registry: &RegistrySettings,
 ) -> Option<Json> {
     let limits = |limits: Option<pb::QueueLimits>| {
-        limits.map(|it| json!({ "messages": it.messages, "bytes": it.bytes, "age_s": it.age_s }))
+        limits.map(|it| {
+            json!({
+                "messages": it.messages,
+                "bytes": it.bytes,
+                "age_s": it.age_s,
+                "auto_messages": it.auto_messages,
+                "auto_bytes": it.auto_bytes,
+                "auto_age": it.auto_age,
+            })
+        })
     };
     let RegistrySettings {
         mailbox_s,

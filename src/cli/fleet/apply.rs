@@ -45,6 +45,9 @@ impl CommandContext {
             if fleet.objects.iter().any(Object::has_exceptions) {
                 self.client.require_feature(Feature::APPLY_EXCEPTIONS).await?;
             }
+            if fleet.objects.iter().any(Object::has_auto_limit) {
+                self.client.require_feature(Feature::AUTO_QUEUES).await?;
+            }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
@@ -62,6 +65,7 @@ impl CommandContext {
             passed_dry_run: false,
             restore_revoked: restored.is_some_and(<[String]>::is_empty),
             keep_labels: arguments.keep_labels.clone(),
+            discard: arguments.discard,
             lists_all_issuers: fleet.lists_issuers,
             lists_all_authenticators: fleet.lists_authenticators,
         };

@@ -7,7 +7,7 @@ import { t } from '../i18n.js';
 import { facts } from './table.js';
 
 /** What an output has beside its keys. */
-const NO_KEYS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status'];
+const NO_KEYS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status', 'discard'];
 /** The way of a message through the output. The API has them by the alphabet; those that are not named here follow. */
 const ORDER = [
   'topics', 'stream', 'decode', 'when', 'each', 'fields', 'format', 'http', 'postgres', 'influx', 'kafka', 'mqtt',

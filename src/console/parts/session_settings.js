@@ -10,7 +10,7 @@ import { openDialog } from './dialog.js';
 import { choice, field, form, mistake } from './form.js';
 import { facts } from './table.js';
 
-/** @typedef {{messages: number, bytes: number, ageS: number}} Limits */
+/** @typedef {{messages?: number, bytes?: number, ageS?: number}} Limits An absent limit is `auto`. */
 /** @typedef {'deviceQueue' | 'backendQueue'} QueueKey */
 /** @typedef {{sessionExpiryS: number} & Record<QueueKey, Limits>} Settings */
 
@@ -19,11 +19,13 @@ import { facts } from './table.js';
  * @property {[number, string][]} units Their sizes and names, the smallest first.
  * @property {number} most
  * @property {number} [unlimited] What an empty field stands for.
+ * @property {string} [placeholder] The text in an empty field, if that does not mean "no limit".
  */
 
 /** @typedef {{node: HTMLElement, changed: () => number | undefined}} Amount */
 
 const FOREVER_S = 2 ** 32 - 1;
+const AUTO = -1;
 const MAILBOX_S_MAX = 30 * 86400;
 
 /** @type {[number, string][]} */
@@ -63,8 +65,9 @@ function time(seconds) {
 
 /** @param {Limits} limits */
 function limitsText({ messages, bytes: size, ageS }) {
-  const count = messages > 0 && t('queue.count', { n: messages });
-  return [count, bytes(size), ageS !== FOREVER_S && time(ageS)].filter(Boolean).join(' · ');
+  const count = messages && t('queue.count', { n: messages });
+  const age = ageS && ageS !== FOREVER_S && time(ageS);
+  return [count, size ? bytes(size) : t('persistent.auto_size'), age].filter(Boolean).join(' · ');
 }
 
 /**
@@ -120,6 +123,14 @@ export async function mailboxSettings(id, signal) {
 }
 
 /**
+ * The part of a request that changes one queue limit.
+ * @param {string} name
+ * @param {string} flag The field that sets the limit to `auto`.
+ * @param {Amount} given
+ */
+const limit = (name, flag, given) => (given.changed() === AUTO ? { [flag]: true } : { [name]: given.changed() });
+
+/**
  * Only what was edited is sent: somebody else may have changed the rest since the page was read.
  * @param {string} path
  * @param {Settings} settings
@@ -127,21 +138,28 @@ export async function mailboxSettings(id, signal) {
  */
 function edit(path, settings, queues) {
   const expiry = amount('sessionExpiryS', t('persistent.expiry'), settings.sessionExpiryS, TIME, 0);
+  const auto = { unlimited: AUTO, placeholder: t('persistent.auto') };
+  const discard = make('input', { type: 'checkbox', name: 'discard' });
   const groups = queues.map(([key, title]) => ({
     key,
     title,
-    messages: amount(`${key}Messages`, t('sessions.messages'), settings[key].messages, COUNT, 1),
-    size: amount(`${key}Bytes`, t('message.size'), settings[key].bytes, SIZE, 1),
-    age: amount(`${key}Age`, t('persistent.age'), settings[key].ageS, TIME, 1),
+    messages: amount(`${key}Messages`, t('sessions.messages'), settings[key].messages ?? AUTO, { ...COUNT, ...auto }, 0),
+    size: amount(`${key}Bytes`, t('message.size'), settings[key].bytes ?? AUTO, { ...SIZE, ...auto }, 1),
+    age: amount(`${key}Age`, t('persistent.age'), settings[key].ageS ?? AUTO, { ...TIME, ...auto }, 1),
   }));
   /** @param {() => void} close */
   const build = (close) => {
     const act = async () => {
       const limits = groups.map(({ key, messages, size, age }) => [
         key,
-        { messages: messages.changed(), bytes: size.changed(), ageS: age.changed() },
+        {
+          ...limit('messages', 'autoMessages', messages),
+          ...limit('bytes', 'autoBytes', size),
+          ...limit('ageS', 'autoAge', age),
+        },
       ]);
-      await change('PATCH', path, { sessionExpiryS: expiry.changed(), ...Object.fromEntries(limits) });
+      const changes = { sessionExpiryS: expiry.changed(), ...Object.fromEntries(limits) };
+      await change('PATCH', path, { ...changes, discard: discard.checked || undefined });
       close();
       await show();
     };
@@ -153,6 +171,7 @@ function edit(path, settings, queues) {
         make('fieldset.field', make('legend', title), make('div.amounts', messages.node, size.node, age.node)),
       ),
       make('p.hint', t('persistent.limits_hint')),
+      make('label.check', discard, t('persistent.discard')),
     );
   };
   openDialog(t('persistent'), build, { wide: true });
@@ -167,7 +186,7 @@ function edit(path, settings, queues) {
  * @param {number} least
  * @returns {Amount}
  */
-export function amount(name, label, value, { units, most, unlimited }, least) {
+export function amount(name, label, value, { units, most, unlimited, placeholder }, least) {
   const isUnlimited = value === unlimited;
   const [size] = unitOf(isUnlimited ? 0 : value, units);
   const control = make('input', {
@@ -175,7 +194,7 @@ export function amount(name, label, value, { units, most, unlimited }, least) {
     inputmode: 'numeric',
     autocomplete: 'off',
     value: isUnlimited ? '' : String(value / size),
-    placeholder: unlimited !== undefined && t('persistent.unlimited'),
+    placeholder: placeholder ?? (unlimited !== undefined && t('persistent.unlimited')),
   });
   const unit = choice(units, size, { 'aria-label': t('persistent.unit', { label }) });
   const node = field({ label, name, hint: undefined, control });

@@ -20,7 +20,7 @@ use crate::actors::routing::dispatcher::{OwnedMessage, StoreConditions};
 use crate::actors::routing::lookup;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::{Catalog, Command, MailboxChange, Rejection};
+use crate::domain::catalog::{Catalog, Command, Limit, MailboxChange, Rejection};
 use crate::domain::device_command::{CommandId, CommandKind, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
 use crate::domain::kind::Kind;
 use crate::domain::label_source::LabelSource;
@@ -28,7 +28,7 @@ use crate::domain::placement::home_of_message;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
 use crate::domain::queue::command::QueueBatch;
-use crate::domain::queue::copies::{appends, each_partition, of_outputs, partitions_of};
+use crate::domain::queue::copies::{appends, each_partition, of_outputs, outputs, partitions_of};
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::ClientName;
 use crate::mqtt::properties::Properties;
@@ -115,7 +115,8 @@ pub enum PublisherError {
     /// A node that holds a queue of the message has no room on its disk.
     #[error("the disk of a queue is full")]
     QueuesFull,
-    /// The queues of the space have reached their fair share of the disk, or the quota of their folder.
+    /// The queues of the space have reached their fair share of the disk, or the quota of their folder, or an
+    /// output is full.
     #[error(transparent)]
     OverAllowance(Rejection),
     #[error("the node is shutting down")]
@@ -206,6 +207,14 @@ pub async fn submit(
         && !space.admits(rate, now_ns())
     {
         return Err(PublisherError::Congested);
+    }
+    let is_deletion = payload.is_empty() && route.is_stored(retain);
+    let rejectable = route.queued.as_ref().filter(|_| qos != QoS::AtMostOnce && !is_deletion);
+    if rejectable.is_some_and(|it| allowance.full_output(outputs(&it.copies)).is_some()) {
+        return Err(PublisherError::OverAllowance(Rejection::TooMany {
+            limit: Limit::OutputBacklog,
+            max: 0,
+        }));
     }
     if let Some(receipt) =
         to_mailbox(environment, (&route.topic, route.mailbox), &payload, &properties, qos).await?
@@ -379,7 +388,10 @@ fn append(
         Arc::new(if route.has_outputs() { environment.enveloped(message, principal) } else { message });
     let submit = |partition| {
         let (sender, receiver) = oneshot::channel();
-        let commands = appends(copies, partition, home, &message, None).collect();
+        let mut commands = appends(copies, partition, home, &message, None).collect();
+        if !is_promised {
+            allowance.skip_full_outputs(&mut commands);
+        }
         allowance.charge(message.bytes());
         let batch = QueueBatch { stamp: route.stamp, commands };
         queues.submit_awaited(partition, epoch, &batch, urgency, move || sender.send(()).unwrap_or_default());

@@ -15,8 +15,8 @@ use crate::domain::queue::envelope::new_term;
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
-use crate::store::queues::QueueDirectory;
 use crate::store::queues::destinations::SubscriberIndex;
+use crate::store::queues::{QueueAllowance, QueueDirectory};
 use crate::store::{CatalogHandle, LeaseState};
 
 pub(super) struct NodeDirectory {
@@ -64,6 +64,10 @@ impl QueueDirectory for NodeDirectory {
 
     fn unsaved_bytes_max(&self) -> Option<u64> {
         self.catalog.memory().unsaved_queue_bytes_max()
+    }
+
+    fn allowance(&self, space: &SpaceId) -> Option<Arc<QueueAllowance>> {
+        self.spaces.find(space).map(|space| Arc::clone(&space.queue_allowance))
     }
 
     fn may_expire(&self) -> bool {

@@ -42,6 +42,8 @@ pub enum MessageRefusal {
     NotStored(StoreError),
     /// The disk is full on a node that holds one of the destination queues.
     QueuesFull,
+    /// An output that takes the message has no room for more backlog.
+    OutputFull,
 }
 
 /// What the server does about a rejected PUBLISH.
@@ -88,6 +90,10 @@ impl MessageRefusal {
             let drops = self.is_temporary() || setting() == Some(RefusedPublish::Drop);
             return if drops { RefusalResponse::Drop } else { RefusalResponse::Close };
         }
+        // An output can stay full for days, in which closing would keep a whole fleet reconnecting.
+        if *self == Self::OutputFull && !version.has_properties() {
+            return RefusalResponse::Withhold;
+        }
         if is_persistent && self.is_lack_of_queue_space() {
             // An earlier attempt of a QoS 2 message may have reached some queues. A reason code would release its
             // serial, so if the client missed that code, its next retransmission would be delivered as a new message.
@@ -121,7 +127,7 @@ impl MessageRefusal {
             Self::NotStored(StoreError::Rejected(Rejection::TooMany { limit, .. })) => {
                 *limit == Limit::Memory || self.is_lack_of_queue_space()
             }
-            Self::NotStored(_) | Self::QueuesFull => true,
+            Self::NotStored(_) | Self::QueuesFull | Self::OutputFull => true,
         }
     }
 
@@ -129,8 +135,10 @@ impl MessageRefusal {
         matches!(
             self,
             Self::QueuesFull
+                | Self::OutputFull
                 | Self::NotStored(StoreError::Rejected(Rejection::TooMany {
-                    limit: Limit::FairShare(SharedResource::QueueBytes)
+                    limit: Limit::QueueDisk
+                        | Limit::FairShare(SharedResource::QueueBytes)
                         | Limit::FolderQuota(SharedResource::QueueBytes),
                     ..
                 }))
@@ -184,7 +192,9 @@ impl MessageRefusal {
             Self::BadProperty => MessageFault::BadProperty,
             Self::Violation(Violation::TopicAliasUnknown { .. }) => MessageFault::UnknownAlias,
             Self::Violation(_) => MessageFault::Malformed,
-            Self::OverLimit { .. } | Self::NotStored(_) | Self::QueuesFull => MessageFault::OverQuota,
+            Self::OverLimit { .. } | Self::NotStored(_) | Self::QueuesFull | Self::OutputFull => {
+                MessageFault::OverQuota
+            }
         }
     }
 }
@@ -206,6 +216,7 @@ impl fmt::Display for MessageRefusal {
             Self::OverLimit { key, max } => write!(f, "is above {key} ({max} bytes)"),
             Self::NotStored(error) => write!(f, "cannot be stored: {error}"),
             Self::QueuesFull => f.write_str("cannot be queued: the disk of a node is full"),
+            Self::OutputFull => f.write_str("cannot be queued: the backlog of an output is full"),
         }
     }
 }

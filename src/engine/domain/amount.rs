@@ -22,6 +22,9 @@ pub const FOREVER_S: u32 = u32::MAX;
 /// The keyword for no limit.
 pub const UNLIMITED: &str = "unlimited";
 
+/// The keyword for a queue limit that the server chooses.
+pub const AUTO: &str = "auto";
+
 /// Parses a number with an optional case-insensitive suffix from `units`, and converts it to a whole number of `own`.
 /// `own` is the size of the result's unit, on the same scale as `units`, and is also the default unit.
 pub fn parse(text: &str, units: &[(&str, u64)], own: u64) -> Option<u64> {

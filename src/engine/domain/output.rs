@@ -11,6 +11,7 @@ use smol_str::SmolStr;
 use super::address::{CanonicalTopic, LIFECYCLE, TopicClass};
 use super::interest::{Rename, alias_names};
 use super::principal::SpaceId;
+use super::queue::policy::QueuePolicy;
 use super::queue::{QueueId, QueueLimits};
 use super::timestamp::Timestamp;
 use super::topic_settings::TopicSettings;
@@ -29,8 +30,9 @@ pub struct Output {
     /// Starts at 1, and increases with each new definition.
     pub revision: u64,
     pub intake: Intake,
-    /// The combined limits of the output's queues. Dead letters have separate limits of the same size.
+    /// The stated limits of the output's queues together, or else the defaults of format 10.
     pub limits: QueueLimits,
+    pub stated_limits: StatedLimits,
     /// A paused output still queues messages.
     pub is_paused: bool,
     /// Whether a restore has paused the output, and no operator has paused or resumed it since. From format 11 on.
@@ -47,7 +49,29 @@ pub struct Output {
     pub secrets: BTreeMap<SmolStr, Bytes>,
 }
 
+/// Which queue limits an output's definition has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct StatedLimits {
+    pub bytes: bool,
+    pub age: bool,
+}
+
 impl Output {
+    /// The policy of the output's queue with this ID. Stated limits apply to messages and dead letters separately.
+    /// Without them, messages are unlimited and dead letters are `auto`, if the format `has_auto`.
+    pub fn queue_policy(&self, id: QueueId, has_auto: bool) -> QueuePolicy {
+        if !has_auto {
+            return QueuePolicy::exactly(self.limits);
+        }
+        let unless_omitted = |is_stated| if is_stated { self.limits } else { QueueLimits::UNLIMITED };
+        let bytes_max = unless_omitted(self.stated_limits.bytes).bytes_max;
+        let ceiling = QueueLimits { bytes_max, ..unless_omitted(self.stated_limits.age) };
+        if id == self.id {
+            return QueuePolicy::exactly(ceiling);
+        }
+        QueuePolicy { floor: QueueLimits { bytes_max: self.limits.bytes_max, ..ceiling }, ceiling }
+    }
+
     /// Derives an output ID from a random number, or from the ID of the output's message or dead letter queue.
     pub const fn id_of(number: u64) -> QueueId {
         QueueId(number & !1)

@@ -27,7 +27,7 @@ pub struct CatalogLimits {
     pub outputs_per_space_max: u64,
     /// Outputs in total; 1,000 by default.
     pub outputs_max: u64,
-    /// The largest queue size that an output may configure; 16 GiB by default.
+    /// The largest size limit that an output may state; 16 GiB by default.
     pub output_queue_bytes_max: u64,
     /// Pending commands per device; 100 by default.
     pub commands_per_device_max: u64,

@@ -92,4 +92,6 @@ impl Feature {
     /// Variables that the previous release cannot compile.
     pub const REQUEST_VARIABLES: Self =
         Self::since(FORMAT_11, "outputs that read response_topic or correlation_data");
+    /// Telling the queue limit `auto` from the numbers that it guarantees.
+    pub const AUTO_QUEUES: Self = Self::since(FORMAT_11, "queue limits of auto");
 }

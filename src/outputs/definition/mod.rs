@@ -29,7 +29,7 @@ use rookery_egress::settings::resource::{time, within};
 use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::lifecycle::LifecycleKind;
-use rookery_engine::domain::output::Intake;
+use rookery_engine::domain::output::{Intake, StatedLimits};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
@@ -82,7 +82,9 @@ pub(crate) struct Definition {
     pub parallel: usize,
     pub timeout: Duration,
     pub retry: Option<BoundedRetry>,
+    /// See [`Output::limits`](rookery_engine::domain::output::Output::limits).
     pub queue: QueueLimits,
+    pub stated_limits: StatedLimits,
     pub target: TargetKeys,
 }
 
@@ -156,6 +158,7 @@ impl Definition {
             timeout: time("timeout", keys.timeout.as_deref(), 30_000, 10..=HOUR_MS)?,
             retry: retry.transpose()?,
             queue: QueueLimits { messages_max: None, bytes_max, age_max_s: age.as_secs() as u32 },
+            stated_limits: StatedLimits { bytes: keys.queue.bytes.is_some(), age: keys.queue.age.is_some() },
             target,
         })
     }

@@ -36,9 +36,9 @@ impl Api {
         self.settings_service().get_settings(request).await.expect("the settings are read").into_inner()
     }
 
-    /// Updates the fields that are set in `settings`.
+    /// Updates the fields that are set in `settings`, even if that deletes queued messages.
     pub async fn change_settings(&self, space: &Entity, settings: Settings) {
-        let request = Settings { space_id: space.id().into(), ..settings };
+        let request = Settings { space_id: space.id().into(), discard: true, ..settings };
         self.settings_service().update_settings(request).await.expect("the settings are changed");
     }
 

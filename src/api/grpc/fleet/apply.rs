@@ -37,6 +37,7 @@ use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
 use super::prune::{self, ListedItems};
+use super::queue_limits::{self, DiscardCheck};
 use super::request::read;
 use super::revocations::PendingRevocations;
 use super::screening::{ObjectOptions, RevivalPolicy, Screening};
@@ -94,6 +95,7 @@ struct ApplyContext {
     machine: PutTarget,
     /// The real catalog, used to check the cluster's data format even in a dry run.
     catalog: CatalogHandle,
+    discard_check: DiscardCheck,
     author: Author,
     /// The number of credentials removed so far, which counts toward `deletions_max`.
     removals: Arc<AtomicUsize>,
@@ -148,7 +150,8 @@ impl ApplyContext {
         let removed = command.as_mut().map(|it| self.machine.read(|catalog| superseded::remove(it, catalog)));
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {
-            Ok(command) => {
+            Ok(mut command) => {
+                queue_limits::fit_to_format(&mut command, &self.catalog);
                 self.screen_and_put(command.clone(), &options).await.map_err(|it| (Some(command), it))
             }
             Err(violation) => Err((None, violation.into())),
@@ -186,6 +189,7 @@ impl ApplyContext {
 
     async fn put(&self, command: &Command) -> Result<PutResult, ApiError> {
         self.catalog.until_writable(command).await?;
+        self.discard_check.run(command, &self.machine).await?;
         self.check_removals(command)?;
         let mut overloads = 0;
         let result = loop {
@@ -237,7 +241,7 @@ impl ApplyContext {
 
 impl Apply {
     fn new(backend: Backend, author: Author, options: pb::ApplyOptions, answers: Answers) -> Self {
-        let Backend { catalog, outputs, identities, .. } = backend;
+        let Backend { catalog, queues, outputs, identities, .. } = backend;
         let machine = match options.dry_run {
             true => PutTarget::Copy(Arc::new(Mutex::new(catalog.view()))),
             false => PutTarget::Log(catalog.clone()),
@@ -249,6 +253,7 @@ impl Apply {
             shared: ApplyContext {
                 machine,
                 catalog,
+                discard_check: DiscardCheck::new(queues, &options),
                 author,
                 removals: Arc::default(),
                 deletions_max,
@@ -370,7 +375,7 @@ impl Apply {
     async fn put_outputs(&mut self) -> Result<(), Status> {
         for listed in self.outputs.take_listed() {
             let number = listed.number;
-            let result = self.outputs.put(listed).await;
+            let result = self.outputs.put(listed, self.options.discard).await;
             self.report(number, result).await?;
         }
         Ok(())

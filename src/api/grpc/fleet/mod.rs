@@ -7,6 +7,7 @@
 //! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
 //! move permissions. [`screening`] skips those that undo a deletion or change [`access_labels`]. [`prune`] selects what
 //! to remove, and [`revocations`] travel with an export. [`request`] reads one object.
+//! [`queue_limits`] rejects lower limits that would delete queued messages.
 
 mod access_labels;
 mod apply;
@@ -18,6 +19,7 @@ mod failure;
 mod identities;
 mod outputs;
 mod prune;
+mod queue_limits;
 mod request;
 mod revocations;
 mod screening;

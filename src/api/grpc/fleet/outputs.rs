@@ -21,6 +21,7 @@ use super::author::Author;
 use super::prune::ListedItems;
 use super::target::PutTarget;
 use crate::api::convert::output::keys_of;
+use crate::api::discarding;
 use crate::api::error::ApiError;
 use crate::api::names;
 use crate::api::validate::FieldViolation;
@@ -86,7 +87,11 @@ impl FileOutputs {
     }
 
     /// Creates or updates an output to match the file.
-    pub async fn put(&mut self, mut listed: ListedOutput) -> Result<pb::ApplyResponse, ApiError> {
+    pub async fn put(
+        &mut self,
+        mut listed: ListedOutput,
+        discards: bool,
+    ) -> Result<pb::ApplyResponse, ApiError> {
         let no_owner = || FieldViolation::new("registry_id", "its registry or broker was refused");
         let space = self.spaces.get(&listed.owner).ok_or_else(no_owner)?.clone();
         let catalog = self.machine.read(Catalog::clone);
@@ -95,7 +100,10 @@ impl FileOutputs {
         names::resolve_filters(&catalog, &space.owner(), &mut listed.keys.topics);
         let topic_warnings = names::filter_warnings(&catalog, &space, &listed.keys.topics);
         let wanted = WantedOutput { space, name, keys: keys_of(*listed.keys)?, is_administrator };
-        let plan = self.outputs.plan(catalog, wanted).await?;
+        let plan = self.outputs.plan(catalog.clone(), wanted).await?;
+        if !discards {
+            discarding::check_output(&self.outputs, &catalog, &plan.output).await?;
+        }
         self.kept.insert(plan.output.id);
         let change = match plan.changes() {
             false => Change::None,

@@ -10,6 +10,7 @@ use super::keys::KeyReader;
 use super::{FleetFile, Object};
 use crate::resource_keys;
 use crate::source::{ImportSource, SourcePart};
+use crate::session_settings::GivenSessionSettings;
 use crate::tree::location::Path;
 use crate::tree::node::Fields;
 
@@ -50,6 +51,16 @@ impl Object {
             Some(_) => false,
             None => !(certificates && passwords),
         }
+    }
+
+    /// Whether the object states a queue limit of `auto`.
+    pub fn has_auto_limit(&self) -> bool {
+        let (device_queue, backend_queue) = match self.message.other() {
+            Some(Message::Registry(it)) => (it.device_queue, it.backend_queue),
+            Some(Message::Broker(it)) => (it.device_queue, it.backend_queue),
+            _ => return false,
+        };
+        GivenSessionSettings { expiry_s: None, device_queue, backend_queue }.has_auto()
     }
 
     /// Whether the object keeps labels, or is restored by name.

@@ -50,7 +50,8 @@ impl SessionOptions {
         let expiry_s = u32::try_from(self.expiration_s).ok().filter(|it| *it > 0).unwrap_or(FOREVER_S);
         let bytes = (self.bytes > 0).then_some(self.bytes);
         // In Mosquitto, a message stays queued for as long as its session exists.
-        let limits = pb::QueueLimits { messages: self.messages, bytes, age_s: Some(expiry_s) };
+        let limits =
+            pb::QueueLimits { messages: self.messages, bytes, age_s: Some(expiry_s), ..Default::default() };
         report.took(format!(
             "persistent sessions with `session_expiry: {}`, and the limits of their queues as `device_queue`. A full \
              queue drops its oldest message here, where Mosquitto drops the newest",

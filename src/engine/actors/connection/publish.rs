@@ -138,6 +138,10 @@ impl LiveSession {
         if needs_credit && !self.has_credit_for(shard, slot, cost, is_stored) {
             return Flow::Later(PauseReason::Memory);
         }
+        if is_stored && let Some(flow) = self.refuse_for_full_output(environment, shard, slot, &route, packet)
+        {
+            return flow;
+        }
         if is_stored && route.mailbox.is_some() {
             match self.publish_to_mailbox(environment, shard, slot, &route, packet) {
                 Some(flow) => return flow,

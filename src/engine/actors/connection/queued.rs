@@ -23,9 +23,9 @@ use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::waiters::ConnectionWork;
-use crate::actors::shard::{QueuePublisher, ShardState};
+use crate::actors::shard::{QueuePublisher, QueueShortage, ShardState};
 use crate::actors::space_actor::activity::Activity;
-use crate::domain::catalog::Catalog;
+use crate::domain::catalog::{Catalog, Limit, Rejection};
 use crate::domain::placement::home;
 use crate::domain::queue::feed::NextMessage;
 use crate::domain::queue::ledger::DropReason;
@@ -103,8 +103,9 @@ impl LiveSession {
     ) -> Flow {
         let home = self.home(route.partitions);
         let (settings, load) = (&environment.settings, route.load(&environment.queues, home));
-        if load.0 == PartitionLoad::Full || shard.is_withheld(slot) {
-            return self.refuse_full(environment, shard, slot, packet, load.1);
+        let output = route.full_output();
+        if load.0 == PartitionLoad::Full || output.is_some() || shard.is_withheld(slot) {
+            return self.refuse_full(environment, shard, slot, packet, (load.1, output));
         }
         if load.0 == PartitionLoad::Congested {
             shard.wait_for_partition(slot, load.1, self.session_lease.epoch);
@@ -220,7 +221,30 @@ impl LiveSession {
         Flow::Continue
     }
 
-    /// Rejects a message because a replica's disk is full or the topic space has used up its disk allowance.
+    /// Rejects a stored message or a command that a full output would receive. Deleting always works, and a QoS 0
+    /// message skips the output.
+    #[inline(never)]
+    pub(super) fn refuse_for_full_output(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        packet: &PublishRef<'_>,
+    ) -> Option<Flow> {
+        let is_deletion = packet.payload.is_empty() && route.mailbox.is_none();
+        let queued = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce && !is_deletion)?;
+        let output = queued.full_output()?;
+        let home = self.home(queued.partitions);
+        let flow = self.refuse_full(environment, shard, slot, packet, (home, Some(output)));
+        if shard.is_withheld(slot) {
+            self.withheld_stored_for = Some(home);
+        }
+        Some(flow)
+    }
+
+    /// Rejects a message because a replica's disk or an output is full, or the topic space has used up its disk
+    /// allowance.
     #[cold]
     fn refuse_full(
         &mut self,
@@ -228,13 +252,13 @@ impl LiveSession {
         shard: &mut ShardState,
         slot: OutboxSlot,
         packet: &PublishRef<'_>,
-        partition: u16,
+        (partition, output): (u16, Option<QueueId>),
     ) -> Flow {
-        let (refusal, why) = if environment.queues.load(partition) == PartitionLoad::Full {
-            (MessageRefusal::QueuesFull, "the disk of a queue is full".to_owned())
-        } else {
-            let rejection = self.space.queue_allowance.rejection();
-            (MessageRefusal::NotStored(rejection.clone().into()), rejection.to_string())
+        let rejection = environment.queues.rejection(partition, &self.space.queue_allowance);
+        let refusal = match rejection {
+            _ if output.is_some() => MessageRefusal::OutputFull,
+            Rejection::TooMany { limit: Limit::QueueDisk, .. } => MessageRefusal::QueuesFull,
+            _ => MessageRefusal::NotStored(rejection.clone().into()),
         };
         // A full queue must not make a healthy device silent.
         self.note(shard, Activity::Publish);
@@ -247,18 +271,18 @@ impl LiveSession {
                 return self.refuse(environment, shard, slot, packet, refusal);
             }
             RefusalResponse::Withhold => {
-                self.withhold(environment, shard, slot, packet, (&refusal, partition))
+                self.withhold(environment, shard, slot, packet, (&refusal, partition, output))
             }
             RefusalResponse::Close => {
                 self.count_unanswered(shard, slot, packet, &refusal);
-                return Flow::Close(CloseReason::NotStored(why));
+                return Flow::Close(CloseReason::NotStored(rejection.to_string()));
             }
         }
         Flow::Continue
     }
 
-    /// Leaves a persistent session's stored message unacknowledged if the queues of its subscribers have no room.
-    /// Returns whether it did. If not, the dispatcher stores or rejects the message.
+    /// Leaves a stored message unacknowledged if an earlier one is, or if the session is persistent and the queues of
+    /// the subscribers have no room. Returns whether it did. If not, the dispatcher stores or rejects the message.
     #[inline(never)]
     pub(super) fn withhold_stored(
         &mut self,
@@ -268,25 +292,26 @@ impl LiveSession {
         route: &Route,
         packet: &PublishRef<'_>,
     ) -> bool {
-        if self.persistent.is_none() || packet.qos == QoS::AtMostOnce {
+        if self.persistent.is_none() && self.withheld_stored_for.is_none() || packet.qos == QoS::AtMostOnce {
             return false;
         }
         let (publisher, topic) = (&self.identity.principal, route.topic.as_str());
         let is_full = || environment.dispatcher.full_partition(&self.space, publisher, topic, packet.payload);
         // Later stored messages wait too. Otherwise the retransmission would overwrite a newer value.
         let Some(partition) = self.withheld_stored_for.or_else(is_full) else { return false };
-        let refusal = MessageRefusal::NotStored(self.space.queue_allowance.rejection().into());
+        let rejection = environment.queues.rejection(partition, &self.space.queue_allowance);
+        let refusal = MessageRefusal::NotStored(rejection.into());
         if shard.is_withheld(slot)
             || self.response(environment, version(shard, slot), packet, &refusal) == RefusalResponse::Withhold
         {
             self.withheld_stored_for = Some(partition);
             self.note(shard, Activity::Publish);
-            self.withhold(environment, shard, slot, packet, (&refusal, partition));
+            self.withhold(environment, shard, slot, packet, (&refusal, partition, None));
         }
         self.withheld_stored_for.is_some()
     }
 
-    /// Leaves a message unacknowledged, and closes the connection once the partition has room.
+    /// Leaves a message unacknowledged, and closes the connection once the partition and the output have room.
     #[cold]
     fn withhold(
         &self,
@@ -294,13 +319,14 @@ impl LiveSession {
         shard: &mut ShardState,
         slot: OutboxSlot,
         packet: &PublishRef<'_>,
-        (refusal, partition): (&MessageRefusal, u16),
+        (refusal, partition, output): (&MessageRefusal, u16, Option<QueueId>),
     ) {
         self.count_unanswered(shard, slot, packet, refusal);
         if !shard.is_withheld(slot) {
             let (principal, session) = (&self.identity.principal, self.session_lease.id);
             environment.event_log.message_refused(principal, session, packet.topic, refusal);
-            shard.withhold(slot, partition, Arc::clone(&self.space.queue_allowance));
+            let allowance = Arc::clone(&self.space.queue_allowance);
+            shard.withhold(slot, QueueShortage { partition, allowance, output });
         }
     }
 

@@ -13,7 +13,8 @@ use crate::domain::address::CanonicalTopic;
 use crate::domain::device_command::MailboxUse;
 use crate::domain::memory::DELIVERY_BYTES;
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::copies::{QueueCopy, each_partition, of_outputs, partitions_of};
+use crate::domain::queue::QueueId;
+use crate::domain::queue::copies::{QueueCopy, each_partition, of_outputs, outputs, partitions_of};
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::Grant;
 use crate::mqtt::packet::publish::put_subscription_identifier;
@@ -103,6 +104,12 @@ impl QueuedRoute {
     #[inline]
     pub fn has_outputs(&self) -> bool {
         !of_outputs(&self.copies).is_empty()
+    }
+
+    /// An output on this route whose backlog is full.
+    #[inline]
+    pub fn full_output(&self) -> Option<QueueId> {
+        self.allowance.full_output(outputs(&self.copies))
     }
 
     /// The credit for a payload's copies in further partitions, and for its entries in further queues. The first copy

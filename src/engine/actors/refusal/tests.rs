@@ -13,6 +13,7 @@ enum Kind {
     Quota,
     Temporary,
     QueueSpace,
+    OutputSpace,
 }
 
 fn reasons() -> Vec<(MessageRefusal, Kind)> {
@@ -35,6 +36,8 @@ fn reasons() -> Vec<(MessageRefusal, Kind)> {
         (at(Limit::Memory), Kind::Temporary),
         (MessageRefusal::of_store(&upgrade).unwrap(), Kind::Temporary),
         (MessageRefusal::QueuesFull, Kind::QueueSpace),
+        (MessageRefusal::OutputFull, Kind::OutputSpace),
+        (at(Limit::QueueDisk), Kind::QueueSpace),
         (at(Limit::FairShare(QueueBytes)), Kind::QueueSpace),
         (at(Limit::FolderQuota(QueueBytes)), Kind::QueueSpace),
     ]
@@ -68,6 +71,8 @@ fn mqtt_3_never_acknowledges_a_message_that_is_rejected_for_a_temporary_reason()
         (Kind::Temporary, RefusedPublish::Drop, [[Close; 3]; 2]),
         (Kind::QueueSpace, RefusedPublish::Disconnect, [[Close; 3], [Withhold; 3]]),
         (Kind::QueueSpace, RefusedPublish::Drop, [[Close; 3], [Withhold; 3]]),
+        (Kind::OutputSpace, RefusedPublish::Disconnect, [[Withhold; 3]; 2]),
+        (Kind::OutputSpace, RefusedPublish::Drop, [[Withhold; 3]; 2]),
     ];
     for (refusal, kind) in reasons() {
         for (_, setting, expected) in table.iter().filter(|row| row.0 == kind) {
@@ -86,8 +91,8 @@ fn mqtt_5_gets_a_reason_code_unless_the_message_may_be_in_a_queue_already() {
     for (refusal, kind) in reasons() {
         for setting in [RefusedPublish::Disconnect, RefusedPublish::Drop] {
             for qos in ACKNOWLEDGED {
-                let resent =
-                    if (kind, qos) == (Kind::QueueSpace, QoS::ExactlyOnce) { Withhold } else { ReasonCode };
+                let lacks_space = matches!(kind, Kind::QueueSpace | Kind::OutputSpace);
+                let resent = if lacks_space && qos == QoS::ExactlyOnce { Withhold } else { ReasonCode };
                 let expected = [[ReasonCode; 3], [ReasonCode, ReasonCode, resent]];
                 assert_eq!(responses(&refusal, Version::V5, qos, setting), expected, "{refusal}, {qos:?}");
             }

@@ -28,7 +28,7 @@ use crate::domain::session::SessionId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::queues::destinations::partitions_of_topic;
-use crate::store::queues::{QueueAllowance, Queues};
+use crate::store::queues::{PartitionLoad, QueueAllowance, Queues};
 use crate::store::{Barrier, CatalogHandle, StoreError, Urgency, isolation};
 
 /// A message that goes through the Raft log, or does not come from a connection.
@@ -166,7 +166,7 @@ impl Dispatcher {
         let checked = isolation::check_spool_share(&self.catalog, &self.queues, &*self.spaces, &message);
         let check_queues = |()| {
             let full = self.partition_over(allowance, space, publisher, &message.topic, &message.payload);
-            full.map_or(Ok(()), |_| Err(allowance.rejection().into()))
+            full.map_or(Ok(()), |partition| Err(self.queues.rejection(partition, allowance).into()))
         };
         if let Err(error) = checked.and_then(check_queues) {
             self.messages_not_stored.fetch_add(1, Ordering::Relaxed);
@@ -186,8 +186,8 @@ impl Dispatcher {
         }
     }
 
-    /// A stored message also goes to the queues of its subscribers. Returns a partition in which the space has no room
-    /// for it. Deleting always works.
+    /// A stored message also goes to the queues of its subscribers. Returns a partition whose disks or whose
+    /// share for the space have no room for it. Deleting always works.
     pub fn full_partition(
         &self,
         space: &Space,
@@ -206,7 +206,10 @@ impl Dispatcher {
         topic: &str,
         payload: &[u8],
     ) -> Option<u16> {
-        let has_room = |partitions| allowance.allows(|| self.queues.disk_room(partitions));
+        let has_room = |partitions: u64| {
+            allowance.allows(|| self.queues.disk_room(partitions))
+                && each_partition(partitions).all(|it| self.queues.load(it) != PartitionLoad::Full)
+        };
         if has_room(u64::MAX) || payload.is_empty() {
             return None;
         }

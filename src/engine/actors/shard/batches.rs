@@ -18,7 +18,7 @@ use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::shared_subscription_feed::SharedSubscriptionFeed;
 use crate::domain::queue::{QueueAddress, QueueId};
 use crate::domain::stamp::Stamp;
-use crate::store::queues::{PendingRequest, QueueAllowance, Queues};
+use crate::store::queues::{PartitionLoad, PendingRequest, QueueAllowance, Queues};
 use crate::store::{CatalogHandle, Urgency};
 
 #[derive(Default)]
@@ -43,9 +43,24 @@ pub(super) struct Queueing {
     pub(super) paused: Vec<LocalSlot>,
     /// The congested partitions for which this shard has submitted a barrier, one bit each.
     pub(super) draining: u64,
-    /// Connections whose publishes go unacknowledged for lack of disk space, with the partition and allowance to
-    /// recheck.
-    pub(super) withheld: BTreeMap<LocalSlot, (u16, Arc<QueueAllowance>)>,
+    /// Connections whose publishes go unacknowledged for lack of disk space.
+    pub(super) withheld: BTreeMap<LocalSlot, QueueShortage>,
+}
+
+/// The lack of space that a connection waits out.
+#[derive(Debug)]
+pub struct QueueShortage {
+    pub partition: u16,
+    pub allowance: Arc<QueueAllowance>,
+    /// The full output, if that was the reason.
+    pub output: Option<QueueId>,
+}
+
+impl QueueShortage {
+    pub(super) fn lasts(&self, queues: &Queues) -> bool {
+        self.allowance.full_output(self.output.as_slice()).is_some()
+            || queues.load_for(self.partition, &self.allowance) == PartitionLoad::Full
+    }
 }
 
 #[derive(Default)]

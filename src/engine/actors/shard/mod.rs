@@ -86,6 +86,7 @@ use std::sync::Arc;
 use crate::actors::forward::Forwarding;
 
 pub use acknowledgement::DUP_FLAG;
+pub use batches::QueueShortage;
 pub use inbox::{Control, Inspection, SLOW_AFTER_S, ShardHandle, Shards};
 pub use queueing::QueuePublisher;
 pub use state::{OutboxLimits, ShardState};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rookery_thresholds::Threshold;
 
-use super::batches::{PartitionBatch, Queueing};
+use super::batches::{PartitionBatch, QueueShortage, Queueing};
 use super::frame::SharedPayload;
 use super::inbox::{Control, Recorded};
 use super::outbox::Outbox;
@@ -23,7 +23,7 @@ use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::store::Urgency;
-use crate::store::queues::{PartitionLoad, QueueAllowance, Queues};
+use crate::store::queues::{PartitionLoad, Queues};
 
 /// A batch is submitted before the end of the turn when its messages have this many bytes.
 const BATCH_BYTES: Threshold = Threshold::new(128 * 1024, 512);
@@ -32,6 +32,8 @@ const DEFERRED_BYTES_MAX: Threshold = Threshold::new(16 * 1024, 128);
 /// Acknowledgements are batched for this long, because each batch is a log entry. If the node fails, the messages
 /// acknowledged in this time are redelivered.
 const PROGRESS_WAIT: Duration = Duration::from_millis(100);
+/// At most this many withheld connections are closed per tick, so that a fleet does not reconnect all at once.
+const RELEASED_PER_TICK: usize = 500;
 
 /// The publisher of a queued message.
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +130,7 @@ impl ShardState {
         let PartitionBatch { batch, bytes, .. } = self.batch(home, epoch, Urgency::Deferrable);
         batch.stamp = batch.stamp.max(route.stamp);
         batch.commands.extend(appends(of_outputs(&route.copies), home, home, message, None));
+        route.allowance.skip_full_outputs(&mut batch.commands);
         *bytes += message.bytes();
         route.allowance.charge(message.bytes());
         if *bytes >= BATCH_BYTES.get() {
@@ -189,10 +192,10 @@ impl ShardState {
         }
     }
 
-    /// Stops accepting and acknowledging the connection's messages for queues. When the partition has disk space again,
+    /// Stops accepting and acknowledging the connection's messages for queues. When the shortage is over,
     /// the connection is closed, so that the client resends those messages.
-    pub fn withhold(&mut self, slot: OutboxSlot, partition: u16, allowance: Arc<QueueAllowance>) {
-        self.queueing.withheld.insert(slot.into(), (partition, allowance));
+    pub fn withhold(&mut self, slot: OutboxSlot, shortage: QueueShortage) {
+        self.queueing.withheld.insert(slot.into(), shortage);
     }
 
     /// Whether [`Self::withhold`] was called for the connection.
@@ -334,17 +337,22 @@ impl ShardState {
     /// Rechecks the connections that wait for partitions.
     pub(super) fn tick_queueing(&mut self) {
         self.resume_paused();
-        for (target, (partition, allowance)) in mem::take(&mut self.queueing.withheld) {
-            let is_full = self
-                .queueing
-                .queues
-                .as_ref()
-                .is_some_and(|it| it.load_for(partition, &allowance) == PartitionLoad::Full);
-            let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) else { continue };
-            self.queueing.withheld.insert(target, (partition, allowance));
-            if !is_full {
-                link.request_close(CloseReason::NotStored("the disk of a queue was full".to_owned()));
+        let mut withheld = mem::take(&mut self.queueing.withheld);
+        let mut released = 0;
+        withheld.retain(|target, shortage| {
+            let lasts = self.queueing.queues.as_ref().is_some_and(|queues| shortage.lasts(queues));
+            let Some(link) = self.get(*target).and_then(|outbox| outbox.link.as_ref()) else { return false };
+            if !lasts && released < RELEASED_PER_TICK {
+                let what = if shortage.output.is_some() {
+                    "the backlog of an output"
+                } else {
+                    "the disk of a queue"
+                };
+                released +=
+                    usize::from(link.request_close(CloseReason::NotStored(format!("{what} was full"))));
             }
-        }
+            true
+        });
+        self.queueing.withheld = withheld;
     }
 }

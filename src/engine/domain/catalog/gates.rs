@@ -141,4 +141,7 @@ impl Gate {
     /// A finished command records the size of a payload that it truncates.
     /// Before: the size was lost.
     pub const PAYLOAD_SIZES: Self = Self::since(11);
+    /// A queue limit that no operator has stated follows the free disk space, and an output drops nothing.
+    /// Before: such a limit had a fixed default.
+    pub const AUTO_QUEUES: Self = Self::since(11);
 }

@@ -110,7 +110,7 @@ pub use resources::put_command::{
 pub use resources::put_result::{Difference, PutChange, PutResult};
 pub use resources::revivals::{Revivals, Revived};
 pub use resources::setting_table::SpaceSetting;
-pub use resources::space_settings::{QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch};
+pub use resources::space_settings::{QueueClass, QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch};
 pub use session_state::persistent_table::ExpiryCap;
 pub use session_state::shared_subscription_table::SharedSubscription;
 pub use session_state::shared_subscriptions::SHARED_SUBSCRIPTION_MEMBERS_MAX;

@@ -239,6 +239,10 @@ pub enum Limit {
     FairShare(SharedResource),
     /// A quota that an administrator has set for the folder.
     FolderQuota(SharedResource),
+    /// The disk space for the backlog of an output without a size limit.
+    OutputBacklog,
+    /// The disks of a partition's replicas, down to their reserve.
+    QueueDisk,
     /// Folders that have quotas.
     FoldersWithQuotas,
     /// The memory of a node.
@@ -290,6 +294,10 @@ impl Limit {
             Self::FolderQuota(resource) => {
                 format!("folder quota exceeded: {self} must be at most {}", resource.format(max))
             }
+            Self::OutputBacklog => {
+                "the backlog of an output that takes this topic is full (see `rookery status`)".to_owned()
+            }
+            Self::QueueDisk => "the disk of a queue is full".to_owned(),
             Self::Memory => "a node is low on memory (see `rookery usage`)".to_owned(),
             _ => format!("{self} must be at most {max}"),
         };
@@ -335,6 +343,8 @@ impl std::fmt::Display for Limit {
             Self::RetainedTopicsPerDevice => "number of retained topics of the device",
             Self::PermanentBytes => "bytes of stored permanent messages",
             Self::FairShare(resource) | Self::FolderQuota(resource) => resource.noun(),
+            Self::OutputBacklog => "backlog of the output",
+            Self::QueueDisk => "disk space of the queues",
             Self::FoldersWithQuotas => "number of folders with quotas",
             Self::Memory => "memory",
             Self::Tokens => "number of tokens",

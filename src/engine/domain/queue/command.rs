@@ -128,6 +128,8 @@ pub enum QueueChange {
     AddMissed(Vec<Arc<QueuedMessage>>),
     /// Removes missed values, which are queued again or outdated. From format 4 on.
     RemoveMissed(Vec<Arc<QueuedMessage>>),
+    /// Counts a message that a full output has missed at this time. From format 11 on.
+    Overflow(Timestamp),
     /// Deletes the queue, because its owner no longer exists.
     Drop,
     /// Records that subscriptions still need stored messages. Replaces any earlier backfill of these filters.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::command::QueueCommand;
+use super::command::{QueueChange, QueueCommand};
 use super::message::QueuedMessage;
 use super::{QueueAddress, QueueId};
 use crate::domain::index::Matches;
@@ -166,6 +166,24 @@ pub fn add_outputs(copies: &mut Vec<QueueCopy>, queues: Vec<QueueId>) {
 #[inline]
 pub fn of_outputs(copies: &[QueueCopy]) -> &[QueueCopy] {
     copies.last().filter(|copy| copy.form.is_for_outputs).map_or(&[], std::slice::from_ref)
+}
+
+/// The outputs that get a message.
+#[inline]
+pub fn outputs(copies: &[QueueCopy]) -> &[QueueId] {
+    of_outputs(copies).first().map_or(&[], |copy| &copy.queues)
+}
+
+/// Makes the `full` outputs count a message as dropped instead of queueing it. `commands` end with the [`appends`] of
+/// that message.
+pub fn skip_full_outputs(commands: &mut Vec<QueueCommand>, full: &[QueueId]) {
+    let Some(QueueCommand::Append(queues, message)) = commands.last_mut() else { return };
+    let at = message.at;
+    let skipped: Vec<_> = queues.extract_if(.., |id| full.contains(id)).collect();
+    if queues.is_empty() {
+        commands.pop();
+    }
+    commands.extend(skipped.into_iter().map(|id| QueueCommand::Change(id, QueueChange::Overflow(at))));
 }
 
 /// The partitions that get a message, as a bit set. Shared subscriptions and outputs get the message in the publisher's

@@ -6,7 +6,8 @@
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
 //! a shared subscription assigns messages to each [`shared_subscription_feed`] that requests them. In the queue of an
 //! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
-//! [`spool_work`] estimates what a stored message costs the partitions.
+//! A [`policy`] gives the range of a queue's limits, and [`pressure`] says where in that range the free disk space puts
+//! them. [`spool_work`] estimates what a stored message costs the partitions.
 
 pub mod assigner;
 pub mod command;
@@ -20,6 +21,8 @@ pub mod ledger;
 pub mod message;
 pub mod once;
 pub mod partition;
+pub mod policy;
+pub mod pressure;
 mod removal;
 pub mod shared_subscription_feed;
 pub mod spool_work;
@@ -30,6 +33,7 @@ use std::fmt;
 
 use self::ledger::{DropReason, QueueTotals};
 pub use self::message::QueuedMessage;
+use super::amount::FOREVER_S;
 use super::session::{EVERY_PARTITION, SessionId};
 use super::timestamp::Timestamp;
 
@@ -95,30 +99,54 @@ pub struct QueueLimits {
 pub const WEEK_S: u32 = 7 * 24 * 60 * 60;
 
 impl QueueLimits {
-    /// The default for devices and broker clients. It equals the limit of a clean session, so both absorb equal bursts.
+    /// What `auto` guarantees to devices and broker clients. It equals the limit of a clean session, so both absorb
+    /// equal bursts.
     pub const DEVICE: Self = Self { messages_max: Some(65_536), bytes_max: 16 << 20, age_max_s: WEEK_S };
-    /// The default for backends, which log in as a registry.
+    /// What `auto` guarantees to backends, which log in as a registry, and to dead letters.
     pub const BACKEND: Self = Self { messages_max: None, bytes_max: 1 << 30, age_max_s: WEEK_S };
+    pub const UNLIMITED: Self = Self { messages_max: None, bytes_max: u64::MAX, age_max_s: FOREVER_S };
 
     /// The per-queue limits for several queues that share these limits. `queues` has the messages and bytes of each
     /// queue. The largest queues are trimmed first.
     #[must_use]
     pub fn shared_by(self, queues: &[(u64, u64)]) -> Self {
-        let level = |max: u64, mut sizes: Vec<u64>| {
-            sizes.sort_unstable();
-            let mut left = max;
-            for (size, sharing) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
-                if *size > left / sharing {
-                    return (left / sharing).max(1);
-                }
-                left -= size;
-            }
-            max
-        };
-        let (messages, bytes) = queues.iter().copied().unzip();
-        let messages_max = self.messages_max.map(|max| level(max, messages));
-        Self { messages_max, bytes_max: level(self.bytes_max, bytes), ..self }
+        let (messages, bytes) = queues.iter().map(|(messages, bytes)| ((*messages, 1), (*bytes, 1))).unzip();
+        let messages_max = self.messages_max.map(|max| water_level(max, messages));
+        Self { messages_max, bytes_max: water_level(self.bytes_max, bytes), ..self }
     }
+
+    /// The limits that are lower than in `before`. The others are unlimited in the result.
+    #[must_use]
+    pub fn lowered_from(self, before: Self) -> Self {
+        let Self { bytes_max, age_max_s, .. } = Self::UNLIMITED;
+        Self {
+            messages_max: self.messages_max.filter(|max| before.messages_max.is_none_or(|old| *max < old)),
+            bytes_max: if self.bytes_max < before.bytes_max { self.bytes_max } else { bytes_max },
+            age_max_s: if self.age_max_s < before.age_max_s { self.age_max_s } else { age_max_s },
+        }
+    }
+
+    /// Whether a queue with this content, whose oldest message has waited `age_s`, would drop a message.
+    pub fn is_exceeded_by(self, messages: u64, bytes: u64, age_s: u64) -> bool {
+        self.messages_max.is_some_and(|max| messages > max)
+            || bytes > self.bytes_max
+            || messages > 0 && age_s >= u64::from(self.age_max_s)
+    }
+}
+
+/// The size to which the largest queues must shrink so that all together fit into `max`. `classes` has sizes, each with
+/// its number of queues.
+fn water_level(max: u64, mut classes: Vec<(u64, u64)>) -> u64 {
+    classes.sort_unstable();
+    let (mut left, mut sharing) = (max, classes.iter().map(|(_, queues)| queues).sum::<u64>());
+    for (size, queues) in classes.into_iter().filter(|(_, queues)| *queues > 0) {
+        if size > left / sharing {
+            return (left / sharing).max(1);
+        }
+        left -= size * queues;
+        sharing -= queues;
+    }
+    max
 }
 
 /// How many messages a session may have been sent without a committed acknowledgement. This many messages may be

@@ -244,7 +244,10 @@ impl Partition {
         stamp: Stamp,
         effect: &mut impl FnMut(QueueId, QueueEffect),
     ) {
-        let creates_queue = matches!(change, QueueChange::Attach { .. } | QueueChange::Backfill(_));
+        let creates_queue = matches!(
+            change,
+            QueueChange::Attach { .. } | QueueChange::Backfill(_) | QueueChange::Overflow(_)
+        );
         if change == QueueChange::Drop {
             if let Some(mut queue) = self.queues.remove(id) {
                 self.state.first_number = self.state.first_number.max(queue.state.end.number);

@@ -42,6 +42,12 @@ impl QueueState {
         }
     }
 
+    /// Accounts for a message that is dropped instead of appended.
+    pub(super) fn count_overflow(&mut self, at: Timestamp) {
+        self.ledger.iter_mut().for_each(|ledger| ledger.accepted += 1);
+        self.count_drop(1, DropReason::Full, at);
+    }
+
     /// Accounts for a salvage, which has rebuilt the queue without its `lost` unreadable messages.
     pub fn count_salvage(&mut self, lost: u64, at: Timestamp) {
         self.count_drop(lost, DropReason::Damaged, at);

@@ -266,6 +266,10 @@ impl Queue {
                 self.open_ledger();
                 dropped(self.drop_messages(&discard), discard.reason);
             }
+            QueueChange::Overflow(at) => {
+                state.count_overflow(at);
+                dropped(1, DropReason::Full);
+            }
             QueueChange::AddMissed(values) => self.drop_history_mut().add_missed(values),
             QueueChange::RemoveMissed(values) => self.drop_history_mut().remove_missed(&values),
             QueueChange::Backfill(backfill) => {

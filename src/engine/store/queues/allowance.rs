@@ -3,13 +3,21 @@
 //! Backlogs are spread over all nodes, so a space's limit is recomputed only about once a second. Free disk space
 //! arrives with every heartbeat of the partitions, and is compared with that limit for each message. A fast publisher
 //! could fill the disk between two measurements, so a space can add only a part of the free space in each interval.
+//!
+//! The same measurement yields the space's [pressure](crate::domain::queue::pressure): which outputs are full, and how
+//! far `auto` queues are trimmed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::RwLock;
 use rookery_cluster::partitions::PartitionLoad;
 
 use crate::domain::catalog::{Limit, Rejection};
 use crate::domain::fairness::SharedResource;
+use crate::domain::queue::QueueId;
+use crate::domain::queue::command::QueueCommand;
+use crate::domain::queue::copies;
+use crate::domain::queue::pressure::QueuePressure;
 
 /// The value of `reserve_bytes` while the folder is at its quota.
 const AT_QUOTA: u64 = u64::MAX;
@@ -26,6 +34,9 @@ pub struct QueueAllowance {
     added_bytes: AtomicU64,
     /// The same for the previous interval, whose last messages may not have reached the disk yet.
     previous_bytes: AtomicU64,
+    pressure: RwLock<QueuePressure>,
+    /// Keeps the lock off the message path of a healthy space.
+    has_full_outputs: AtomicBool,
 }
 
 impl QueueAllowance {
@@ -38,6 +49,46 @@ impl QueueAllowance {
     pub fn set_quota_reached(&self, quota_bytes: u64) {
         self.quota_bytes.store(quota_bytes, Ordering::Relaxed);
         self.reserve_bytes.store(AT_QUOTA, Ordering::Relaxed);
+    }
+
+    /// Sets which outputs are full, and how far `auto` queues are trimmed.
+    pub fn set_pressure(&self, pressure: QueuePressure) {
+        let has_full_outputs = pressure.full_outputs().next().is_some();
+        *self.pressure.write() = pressure;
+        self.has_full_outputs.store(has_full_outputs, Ordering::Relaxed);
+    }
+
+    /// How full an output's backlog is, from 0 to 1.
+    pub fn fill(&self, output: QueueId) -> f64 {
+        self.pressure.read().fills.get(&output).copied().unwrap_or_default()
+    }
+
+    /// One of these outputs that is full.
+    #[inline]
+    pub fn full_output(&self, outputs: &[QueueId]) -> Option<QueueId> {
+        if !self.has_full_outputs.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.pressure.read().full_outputs().find(|id| outputs.contains(id))
+    }
+
+    /// For a message that cannot be rejected. See [`copies::skip_full_outputs`].
+    #[inline]
+    pub fn skip_full_outputs(&self, commands: &mut Vec<QueueCommand>) {
+        if self.has_full_outputs.load(Ordering::Relaxed) {
+            let full: Vec<_> = self.pressure.read().full_outputs().collect();
+            copies::skip_full_outputs(commands, &full);
+        }
+    }
+
+    /// The size to which the `auto` queues of sessions are trimmed, while the space is short of disk.
+    pub(super) fn session_level(&self) -> Option<u64> {
+        Some(self.pressure.read().trim.as_ref()?.level_bytes)
+    }
+
+    /// As [`Self::session_level`], for each partition's part of a shared subscription or of dead letters.
+    pub(super) fn joint_level(&self, id: QueueId) -> Option<u64> {
+        self.pressure.read().trim.as_ref()?.joint.get(&id).copied()
     }
 
     /// Starts the interval until the next measurement.

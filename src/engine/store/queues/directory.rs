@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rookery_cluster::partitions::Partitions;
 
+use super::allowance::QueueAllowance;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{BackfillSettings, Catalog};
 use crate::domain::index::Matches;
@@ -40,6 +41,11 @@ pub trait QueueDirectory: Send + 'static {
 
     /// How many bytes of messages may wait for a checkpoint, judging by the free memory.
     fn unsaved_bytes_max(&self) -> Option<u64> {
+        None
+    }
+
+    /// The allowance of a space that is in use.
+    fn allowance(&self, _space: &SpaceId) -> Option<Arc<QueueAllowance>> {
         None
     }
 

@@ -73,8 +73,14 @@ impl DropLog {
             if let Some(output) = catalog.output_of_queue(address.queue) {
                 let space = output.space.as_str();
                 let are_dead_letters = address.queue != output.id;
-                tracing::warn!(target: LOG_TARGET, space, output = %output.name, messages, are_dead_letters, limit,
-                    "an output has dropped its oldest messages; see its key `queue`");
+                let policy = catalog.joint_queue_policy(address.queue);
+                if drops.reason == DropReason::Full && policy.is_some_and(|(_, it)| it.is_unbounded()) {
+                    tracing::warn!(target: LOG_TARGET, space, output = %output.name, messages,
+                        "a full output has dropped QoS 0 messages, last wills or lifecycle events");
+                } else {
+                    tracing::warn!(target: LOG_TARGET, space, output = %output.name, messages, are_dead_letters, limit,
+                        "an output has dropped its oldest messages; see its key `queue`");
+                }
             }
             let Some(owner) = catalog.queue_owner(*address) else { continue };
             let session = owner.id();

@@ -14,7 +14,8 @@ use super::trimming::Trimmer;
 use super::turn::{BUDGET_BYTES, CATALOG_RETRY_S, CheckedQueue, LeaderTurn, MaintenanceStep, STEP_BYTES};
 use super::waiting_queues::WaitingQueues;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
-use crate::domain::queue::{QueueAddress, QueueId, QueuePosition};
+use crate::domain::queue::policy::QueuePolicy;
+use crate::domain::queue::{QueueAddress, QueueId, QueueLimits, QueuePosition};
 use crate::domain::timestamp::Timestamp;
 
 /// The number of queues that a check of all queues adds per turn: half of what the budget of a turn covers.
@@ -92,13 +93,13 @@ impl Maintenance {
             let home = queue.state.exchanges.as_ref().and_then(|it| it.home).unwrap_or(turn.partition);
             let catalog = turn.catalog();
             let address = QueueAddress { partition: home, queue: id };
-            let of_session = catalog.queue_limits(address.session());
-            let session = of_session.map(|_| address.session());
-            let limits = of_session.or_else(|| {
-                catalog.joint_queue_limits(id).map(|all| turn.group_limits.get(&id).copied().unwrap_or(all))
-            });
-            match limits {
-                Some(limits) => self.check(CheckedQueue { id, queue: &queue, limits, session }, turn)?,
+            let of_session = catalog.queue_policy(address.session());
+            let session = of_session.is_some().then(|| address.session());
+            match of_session.or_else(|| catalog.joint_queue_policy(id)) {
+                Some((_, QueuePolicy { floor, ceiling })) => {
+                    let in_force = turn.lowered_limits.get(&id).copied().unwrap_or(ceiling);
+                    self.check(CheckedQueue { id, queue: &queue, limits: floor, session }, in_force, turn)?;
+                }
                 None if catalog.stamp() >= queue.state.created => {
                     turn.propose(catalog.stamp(), vec![QueueCommand::Change(id, QueueChange::Drop)]);
                 }
@@ -109,7 +110,12 @@ impl Maintenance {
         Ok(self.has_due_queues() || self.scan.is_running())
     }
 
-    fn check(&mut self, checked: CheckedQueue<'_>, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
+    fn check(
+        &mut self,
+        checked: CheckedQueue<'_>,
+        in_force: QueueLimits,
+        turn: &mut LeaderTurn<'_>,
+    ) -> io::Result<()> {
         let id = checked.id;
         if self.removing.get(&id).is_some_and(|last| checked.queue.state.waiting_in(last).next().is_some()) {
             return Ok(());
@@ -119,7 +125,7 @@ impl Maintenance {
         if checked.queue.state.node.is_none() && checked.queue.state.messages() == 0 {
             self.clear_timer(id);
         }
-        let step = self.trimmer.check(checked, turn)?;
+        let step = self.trimmer.check(CheckedQueue { limits: in_force, ..checked }, turn)?;
         if self.follow(id, step) {
             let step = self.requeuer.check(checked, turn)?;
             self.follow(id, step);

@@ -29,6 +29,12 @@ pub struct QueueMetrics {
     pub groups: Mutex<BTreeMap<QueueId, QueueBacklog>>,
     /// Messages, bytes and age for the queue and the dead-letter queue of each output.
     pub outputs: Mutex<BTreeMap<QueueId, QueueBacklog>>,
+    /// The bytes in each partition, for each shared subscription, output and dead-letter queue that has messages.
+    pub joint_parts: Mutex<BTreeMap<QueueId, Vec<u64>>>,
+    /// The sessions whose `auto` queues exceed their floor.
+    pub grown_sessions: Mutex<Vec<SizeClass>>,
+    /// Last wills that the spool has discarded, because they were only for stopped partitions.
+    pub discarded_wills: AtomicU64,
     /// By output, the messages and dead letters that its queues have dropped at their limits.
     pub dropped_of_outputs: Mutex<BTreeMap<QueueId, u64>>,
     /// QoS 0 messages and lifecycle events that were dropped under backpressure before they reached a queue.
@@ -62,6 +68,15 @@ impl QueueMetrics {
     pub fn count_drop(&self, reason: DropReason, messages: u64) {
         self.dropped[reason as usize].fetch_add(messages, Ordering::Relaxed);
     }
+}
+
+/// Queues of one space whose sizes differ by a few percent at most.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SizeClass {
+    pub space: SpaceId,
+    pub queues: u64,
+    /// The total of these queues.
+    pub bytes: u64,
 }
 
 /// The total backlog of a set of queues.

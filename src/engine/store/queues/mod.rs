@@ -47,7 +47,7 @@ use tokio::sync::oneshot;
 
 pub use self::allowance::QueueAllowance;
 pub use self::directory::{QueueDirectory, QueueSignals};
-pub use self::metrics::{QueueBacklog, QueueMetrics};
+pub use self::metrics::{QueueBacklog, QueueMetrics, SizeClass};
 use self::owner::QueueOwner;
 pub(super) use self::saved::{check_record, is_partition_record};
 pub use self::statistics::QueuedAmount;
@@ -55,6 +55,7 @@ use super::wire::queue::encode_batch;
 pub use super::wire::queue_request::{Fetch, FetchKind, QueueRead};
 use super::wire::queue_request::{QueueAnswer, QueueRequest};
 use crate::clock;
+use crate::domain::catalog::{Limit, Rejection};
 use crate::domain::queue::assigner::Take;
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::copies::each_partition;
@@ -164,6 +165,14 @@ impl Queues {
     #[inline]
     pub fn load_for(&self, partition: u16, allowance: &QueueAllowance) -> PartitionLoad {
         allowance.load(|| self.partitions.disk_room(partition)).max(self.load(partition))
+    }
+
+    /// Why a partition is full for a space.
+    pub fn rejection(&self, partition: u16, allowance: &QueueAllowance) -> Rejection {
+        match self.load(partition) {
+            PartitionLoad::Full => Rejection::TooMany { limit: Limit::QueueDisk, max: 0 },
+            _ => allowance.rejection(),
+        }
     }
 
     /// How many more bytes a majority can store in each partition of this bit set; `u64::MAX` if unknown.

@@ -1,5 +1,7 @@
 //! The state machines of a node's partition replicas, and the extra state of those that lead.
 
+mod auto_limits;
+
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -93,7 +95,7 @@ pub(super) struct QueueOwner {
     metrics: Arc<QueueMetrics>,
     replicas: BTreeMap<u16, Replica>,
     drops: DropLog,
-    group_limits: BTreeMap<QueueId, QueueLimits>,
+    lowered_limits: BTreeMap<QueueId, QueueLimits>,
     pinned_groups: BTreeSet<QueueId>,
     served: Option<(u32, u64)>,
     epoch: Option<NodeEpoch>,
@@ -125,7 +127,7 @@ impl QueueOwner {
             drops: DropLog::new(Arc::clone(&metrics)),
             metrics,
             replicas: BTreeMap::new(),
-            group_limits: BTreeMap::new(),
+            lowered_limits: BTreeMap::new(),
             pinned_groups: BTreeSet::new(),
             served: None,
             epoch: None,
@@ -245,6 +247,7 @@ impl QueueOwner {
         self.metrics.queued_bytes.store(all.bytes, Ordering::Relaxed);
         self.metrics.oldest_seconds.store(all.oldest_seconds, Ordering::Relaxed);
         self.check_shared_subscriptions(catalog, now);
+        self.check_large_sessions(catalog);
         self.drops.write(catalog, now);
     }
 
@@ -253,7 +256,8 @@ impl QueueOwner {
     /// limit.
     fn check_shared_subscriptions(&mut self, catalog: &Catalog, now: Timestamp) {
         let mut backlogs = BTreeMap::new();
-        self.group_limits.clear();
+        let mut parts = BTreeMap::<QueueId, Vec<u64>>::new();
+        self.lowered_limits.clear();
         self.pinned_groups.clear();
         let groups = catalog
             .shared_subscriptions()
@@ -270,19 +274,23 @@ impl QueueOwner {
                 acknowledged_bytes += state.acknowledged_size().1;
                 if replica.leader.is_some() {
                     backlog.add(state.messages(), state.bytes(), queue.oldest_at(), now);
+                    if state.messages() > 0 {
+                        parts.entry(id).or_default().push(state.bytes());
+                    }
                 }
             }
             backlogs.insert(id, backlog);
-            let all = catalog.joint_queue_limits(id);
-            if let Some(each) = all.map(|all| all.shared_by(&sizes)).filter(|each| Some(*each) != all) {
-                self.group_limits.insert(id, each);
+            let Some((space, policy)) = catalog.joint_queue_policy(id) else { continue };
+            let each = self.limits_of_parts(id, &space, policy, &sizes);
+            if each != policy.ceiling {
+                self.lowered_limits.insert(id, each);
             }
             // An output sends in order, and its target may deduplicate by position.
             let may_requeue = catalog.output_of_queue(id).is_none_or(|output| output.id != id);
-            if may_requeue && all.is_some_and(|all| wastes_disk(acknowledged_bytes, all)) {
+            if may_requeue && wastes_disk(acknowledged_bytes, policy.floor) {
                 self.pinned_groups.insert(id);
             }
-            if self.group_limits.contains_key(&id) || self.pinned_groups.contains(&id) {
+            if self.lowered_limits.contains_key(&id) || self.pinned_groups.contains(&id) {
                 self.replicas
                     .values_mut()
                     .flat_map(|it| &mut it.leader)
@@ -291,6 +299,7 @@ impl QueueOwner {
         }
         let (outputs, groups) =
             backlogs.into_iter().partition(|(id, _)| catalog.output_of_queue(*id).is_some());
+        *self.metrics.joint_parts.lock() = parts;
         *self.metrics.groups.lock() = groups;
         *self.metrics.outputs.lock() = outputs;
     }
@@ -493,7 +502,7 @@ impl PartitionOwner for QueueOwner {
                 directory,
                 actions,
                 catalog,
-                group_limits: &self.group_limits,
+                lowered_limits: &self.lowered_limits,
                 pinned_groups: &self.pinned_groups,
                 elapsed,
                 now,

@@ -182,11 +182,13 @@ fn take(
             }
         }
         SpoolItem::Message {
+            space,
             topic,
             payload,
             properties,
             qos,
             retain,
+            is_will,
             at,
             origin,
             publisher,
@@ -203,7 +205,9 @@ fn take(
                 }
             };
             let from = SpooledBy { device: publisher.as_ref(), session: *origin, topic, client_id };
-            commands.extend(append(copies, from, message, ids, turn));
+            // A message that was acknowledged must be queued, even if an output has become full since.
+            let unpromised_in = (*is_will || *qos == QoS::AtMostOnce).then_some(space);
+            commands.extend(append(copies, from, message, ids, unpromised_in, turn));
         }
         SpoolItem::Lifecycle(event) => {
             let topic = event.topic();
@@ -218,7 +222,7 @@ fn take(
             let client_id = event.client.as_ref().map(|(client_id, _)| client_id);
             let client_id = &turn.catalog().client_id_for_outputs(&space, client_id);
             let from = SpooledBy { device: Some(&event.device), session: None, topic, client_id };
-            commands.extend(append(copies, from, message, ids, turn));
+            commands.extend(append(copies, from, message, ids, Some(&space), turn));
         }
     }
 }
@@ -232,12 +236,14 @@ struct SpooledBy<'a> {
     client_id: &'a str,
 }
 
-/// The commands that add a message to its queues in this partition, if it has any here.
+/// The commands that add a message to its queues in this partition, if it has any here. `unpromised_in` is the space of a
+/// message that full outputs may drop.
 fn append(
     copies: &[QueueCopy],
     from: SpooledBy<'_>,
     message: impl FnOnce() -> QueuedMessage,
     ids: &MessageIdGenerator,
+    unpromised_in: Option<&SpaceId>,
     turn: &mut LeaderTurn<'_>,
 ) -> Vec<QueueCommand> {
     let home = home_of_message(from.device, from.topic.as_bytes(), turn.catalog().partition_count());
@@ -250,7 +256,12 @@ fn append(
             .enveloped(ids, MessageIdSource::Partition(turn.partition), from.device)
             .with_client_id(from.client_id),
     });
-    let commands: Vec<_> = copies::appends(copies, turn.partition, home, &published, from.session).collect();
+    let mut commands: Vec<_> =
+        copies::appends(copies, turn.partition, home, &published, from.session).collect();
+    let space = unpromised_in.filter(|_| published.envelope.is_some());
+    if let Some(allowance) = space.and_then(|space| turn.directory.allowance(space)) {
+        allowance.skip_full_outputs(&mut commands);
+    }
     turn.spent_bytes += appended_bytes(&commands);
     commands
 }

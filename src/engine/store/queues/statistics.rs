@@ -13,7 +13,7 @@ use crate::domain::catalog::Catalog;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::partition::Partition;
 use crate::domain::queue::state::Queue;
-use crate::domain::queue::{QueueAddress, QueueId};
+use crate::domain::queue::{QueueAddress, QueueId, QueueLimits};
 use crate::domain::timestamp::Timestamp;
 
 /// A connected session is stalled if messages wait and it has acknowledged none for this long.
@@ -47,6 +47,8 @@ pub(super) struct BacklogStatistics {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     pub(super) by_space: AmountsBySpace,
+    /// The queues that exceed the smallest floor of an `auto` queue.
+    pub(super) large: BTreeSet<QueueId>,
     /// The number of queues by the time of their oldest message.
     oldest: BTreeMap<Timestamp, u64>,
     contributions: BTreeMap<QueueId, Contribution>,
@@ -162,6 +164,9 @@ impl BacklogStatistics {
         let stored_bytes = state.end.offset.saturating_sub(state.head.offset);
         let amount = QueuedAmount { messages: state.messages(), stored_bytes };
         let (bytes, oldest_at) = (state.bytes(), queue.oldest_at());
+        if QueueLimits::DEVICE.is_exceeded_by(amount.messages, bytes, 0) {
+            self.large.insert(id);
+        }
         self.messages += amount.messages;
         self.bytes += bytes;
         if let Some(at) = oldest_at {
@@ -181,6 +186,7 @@ impl BacklogStatistics {
         let Some(Contribution { space, amount, bytes, oldest_at }) = self.contributions.remove(&id) else {
             return;
         };
+        self.large.remove(&id);
         self.messages -= amount.messages;
         self.bytes -= bytes;
         if let Some(Entry::Occupied(mut queues)) = oldest_at.map(|at| self.oldest.entry(at)) {

@@ -40,6 +40,7 @@ pub(super) const CATALOG_RETRY_S: u64 = 1;
 pub(super) struct CheckedQueue<'a> {
     pub(super) id: QueueId,
     pub(super) queue: &'a Queue,
+    /// The floor of the queue's policy, or the limits in force when the queue is trimmed.
     pub(super) limits: QueueLimits,
     /// The owner, if that is a session rather than a shared subscription or an output.
     pub(super) session: Option<SessionId>,
@@ -69,8 +70,9 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) actions: &'a mut dyn PartitionActions,
     /// A catalog view shared by all leaders, created on first use.
     pub(super) catalog: &'a OnceCell<Catalog>,
-    /// The per-queue limits of shared subscriptions and outputs whose queues on this node together exceed their limit.
-    pub(super) group_limits: &'a BTreeMap<QueueId, QueueLimits>,
+    /// The limits that are below the ceiling of their queue's policy: because its space is short of disk, or because the
+    /// queues of a shared subscription or an output on this node together exceed their limit.
+    pub(super) lowered_limits: &'a BTreeMap<QueueId, QueueLimits>,
     /// The shared subscriptions and dead-letter queues that keep too many acknowledged messages on this node's disk.
     pub(super) pinned_groups: &'a BTreeSet<QueueId>,
     pub(super) elapsed: Duration,

@@ -23,6 +23,7 @@ use crate::domain::output::{Intake, Output};
 use crate::domain::placement::{PlacementChange, PlacementKind, StorageSettings, home, node_of};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::policy::LimitSetting::Exact;
 use crate::domain::queue::{QueueAddress, QueueId, QueueLimits};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::running_time::{ExpiryPause, PauseChange};
@@ -38,8 +39,16 @@ use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreOptions
 pub(super) fn configure(expiry_s: u32) -> Change {
     let sessions = SpaceSettingsPatch {
         expiry_s: Some(expiry_s),
-        device_queue: QueueLimitsPatch { messages_max: Some(None), bytes_max: Some(5), age_max_s: None },
-        backend_queue: QueueLimitsPatch { messages_max: Some(Some(0)), bytes_max: None, age_max_s: Some(6) },
+        device_queue: QueueLimitsPatch {
+            messages_max: Some(Exact(None)),
+            bytes_max: Some(Exact(5)),
+            age_max_s: None,
+        },
+        backend_queue: QueueLimitsPatch {
+            messages_max: Some(Exact(Some(0))),
+            bytes_max: None,
+            age_max_s: Some(Exact(6)),
+        },
         mailbox_s: None,
         ..SpaceSettingsPatch::default()
     };
@@ -90,6 +99,7 @@ fn output() -> Arc<Output> {
         revision: 1,
         intake: Intake::Topics(vec!["$lifecycle/#".into(), "a/+".into()]),
         limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
+        stated_limits: Default::default(),
         is_paused: false,
         is_paused_by_restore: false,
         is_trusted: true,

@@ -17,7 +17,7 @@ use crate::domain::catalog::OutputChange;
 use crate::domain::connection_event::End;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
-use crate::domain::output::{Intake, Output};
+use crate::domain::output::{Intake, Output, StatedLimits};
 use crate::domain::queue::envelope::{AppendPosition, DeadLetterCause, Envelope};
 use crate::domain::queue::{QueueId, QueueLimits};
 use pb::output_change::Change;
@@ -59,6 +59,12 @@ pub(super) fn output_to_wire(output: &Output) -> pb::Output {
     }
 }
 
+/// Only the definition tells a stated limit from a default, in every format.
+fn stated_limits(definition: &str) -> StatedLimits {
+    let keys: serde_json::Value = serde_json::from_str(definition).unwrap_or_default();
+    StatedLimits { bytes: !keys["queue"]["bytes"].is_null(), age: !keys["queue"]["age"].is_null() }
+}
+
 pub(super) fn output_from_wire(output: pb::Output) -> Result<Arc<Output>, WireError> {
     if output.id != Output::id_of(output.id).0 || output.revision == u64::MAX {
         return Err(WireError::Malformed { field: "output" });
@@ -77,6 +83,7 @@ pub(super) fn output_from_wire(output: pb::Output) -> Result<Arc<Output>, WireEr
             pb::output::Intake::Stream(stream) => Intake::Stream(stream.into()),
         },
         limits: QueueLimits { messages_max: None, bytes_max: output.bytes_max, age_max_s: output.age_max_s },
+        stated_limits: stated_limits(&output.definition),
         is_paused: output.is_paused,
         is_paused_by_restore: output.is_paused_by_restore,
         is_trusted: output.is_trusted,

@@ -15,6 +15,7 @@ use crate::domain::catalog::{
 use crate::domain::device_type::DeviceType;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
+use crate::domain::queue::policy::{LimitSetting, QueueSettings};
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::running_time::{ExpiryPause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
@@ -58,7 +59,7 @@ pub(super) fn expiry_cap_from_wire(stored: pb::ExpiryCap) -> Result<Record, Wire
 
 /// Omits default settings, so that data from older formats keeps its encoding.
 pub(super) fn settings_to_wire(settings: &SpaceSettings) -> Option<pb::SessionSettings> {
-    let whole = |limits: QueueLimits| QueueLimitsPatch {
+    let whole = |limits: QueueSettings| QueueLimitsPatch {
         messages_max: Some(limits.messages_max),
         bytes_max: Some(limits.bytes_max),
         age_max_s: Some(limits.age_max_s),
@@ -81,17 +82,38 @@ pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> Resul
     Ok(SpaceSettings::default().patched(&settings_patch_from_wire(settings)?))
 }
 
+/// `auto` is stored as its guaranteed values, which were the defaults up to format 10.
+fn queue_to_wire(patch: QueueLimitsPatch, guaranteed: QueueLimits) -> pb::session_settings::Queue {
+    let messages_max = patch.messages_max.map(|it| it.exact().unwrap_or(guaranteed.messages_max));
+    pb::session_settings::Queue {
+        messages_max: messages_max.flatten(),
+        has_any_number: messages_max == Some(None),
+        bytes_max: patch.bytes_max.map(|it| it.exact().unwrap_or(guaranteed.bytes_max)),
+        age_max_s: patch.age_max_s.map(|it| it.exact().unwrap_or(guaranteed.age_max_s)),
+        has_exact_messages: patch.messages_max == Some(LimitSetting::Exact(guaranteed.messages_max)),
+        has_exact_bytes: patch.bytes_max == Some(LimitSetting::Exact(guaranteed.bytes_max)),
+        has_exact_age: patch.age_max_s == Some(LimitSetting::Exact(guaranteed.age_max_s)),
+    }
+}
+
+fn queue_from_wire(queue: Option<pb::session_settings::Queue>, guaranteed: QueueLimits) -> QueueLimitsPatch {
+    fn setting<T: PartialEq>(value: T, guaranteed: T, is_exact: bool) -> LimitSetting<T> {
+        if is_exact || value != guaranteed { LimitSetting::Exact(value) } else { LimitSetting::Auto }
+    }
+    let queue = queue.unwrap_or_default();
+    let messages_max = if queue.has_any_number { Some(None) } else { queue.messages_max.map(Some) };
+    QueueLimitsPatch {
+        messages_max: messages_max.map(|it| setting(it, guaranteed.messages_max, queue.has_exact_messages)),
+        bytes_max: queue.bytes_max.map(|it| setting(it, guaranteed.bytes_max, queue.has_exact_bytes)),
+        age_max_s: queue.age_max_s.map(|it| setting(it, guaranteed.age_max_s, queue.has_exact_age)),
+    }
+}
+
 pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::SessionSettings> {
-    let limits = |patch: QueueLimitsPatch| pb::session_settings::Queue {
-        messages_max: patch.messages_max.flatten(),
-        has_any_number: patch.messages_max == Some(None),
-        bytes_max: patch.bytes_max,
-        age_max_s: patch.age_max_s,
-    };
     (*patch != SpaceSettingsPatch::default()).then(|| pb::SessionSettings {
         expiry_s: patch.expiry_s,
-        device_queue: Some(limits(patch.device_queue)),
-        backend_queue: Some(limits(patch.backend_queue)),
+        device_queue: Some(queue_to_wire(patch.device_queue, QueueLimits::DEVICE)),
+        backend_queue: Some(queue_to_wire(patch.backend_queue, QueueLimits::BACKEND)),
         mailbox_s: patch.mailbox_s,
         reject_expired_certificates: patch.reject_expired_certificates,
         disconnect_expired_certificates: patch.disconnect_expired_certificates,
@@ -104,17 +126,12 @@ pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::S
 pub(super) fn settings_patch_from_wire(
     patch: Option<pb::SessionSettings>,
 ) -> Result<SpaceSettingsPatch, WireError> {
-    let limits = |queue: pb::session_settings::Queue| QueueLimitsPatch {
-        messages_max: if queue.has_any_number { Some(None) } else { queue.messages_max.map(Some) },
-        bytes_max: queue.bytes_max,
-        age_max_s: queue.age_max_s,
-    };
     let patch = patch.unwrap_or_default();
     let silent_after = patch.silent_after.as_deref().map(str::parse::<SilentAfter>).transpose();
     Ok(SpaceSettingsPatch {
         expiry_s: patch.expiry_s,
-        device_queue: limits(patch.device_queue.unwrap_or_default()),
-        backend_queue: limits(patch.backend_queue.unwrap_or_default()),
+        device_queue: queue_from_wire(patch.device_queue, QueueLimits::DEVICE),
+        backend_queue: queue_from_wire(patch.backend_queue, QueueLimits::BACKEND),
         mailbox_s: patch.mailbox_s,
         reject_expired_certificates: patch.reject_expired_certificates,
         disconnect_expired_certificates: patch.disconnect_expired_certificates,
@@ -290,5 +307,25 @@ mod tests {
             settings_from_wire(Some(stored)),
             Err(WireError::Malformed { field: "silent_after" })
         ));
+    }
+
+    #[test]
+    fn the_defaults_of_format_10_are_auto_unless_they_are_marked_as_exact() {
+        let (messages_max, bytes_max, age_max_s) = (Some(65_536), Some(16 << 20), Some(3600));
+        let old = pb::session_settings::Queue { messages_max, bytes_max, age_max_s, ..Default::default() };
+        let patch = queue_from_wire(Some(old), QueueLimits::DEVICE);
+        assert_eq!(
+            (patch.messages_max, patch.bytes_max),
+            (Some(LimitSetting::Auto), Some(LimitSetting::Auto))
+        );
+        assert_eq!(patch.age_max_s, Some(LimitSetting::Exact(3600)));
+        assert_eq!(queue_to_wire(patch, QueueLimits::DEVICE), old);
+
+        let device_queue = QueueLimitsPatch { bytes_max: Some(LimitSetting::Exact(16 << 20)), ..patch };
+        let mut stated = SpaceSettingsPatch { device_queue, ..SpaceSettingsPatch::default() };
+        let settings = SpaceSettings::default().patched(&stated);
+        assert_eq!(settings_from_wire(settings_to_wire(&settings)).unwrap(), settings);
+        stated.fit_queues_to_format_10();
+        assert_eq!(queue_to_wire(stated.device_queue, QueueLimits::DEVICE), old);
     }
 }

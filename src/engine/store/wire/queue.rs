@@ -175,6 +175,7 @@ fn change_to_wire(change: &QueueChange) -> Body {
         QueueChange::RemoveMissed(values) => {
             Body::RemoveMissed(command::Missed { values: messages_to_wire(values) })
         }
+        QueueChange::Overflow(at) => Body::Overflow(at.nanoseconds),
         QueueChange::Drop => Body::Drop(true),
         QueueChange::Backfill(backfill) => Body::Backfill(backfill_to_wire(backfill)),
         QueueChange::EndBackfill(backfill) => Body::EndBackfill(backfill_to_wire(backfill)),
@@ -295,6 +296,7 @@ fn command_from_wire(
         }),
         Body::AddMissed(it) => QueueChange::AddMissed(messages_from_wire(it.values)?),
         Body::RemoveMissed(it) => QueueChange::RemoveMissed(messages_from_wire(it.values)?),
+        Body::Overflow(at) => QueueChange::Overflow(time(at)),
         Body::Drop(_) => QueueChange::Drop,
         Body::Backfill(backfill) => QueueChange::Backfill(backfill_from_wire(backfill)),
         Body::EndBackfill(backfill) => QueueChange::EndBackfill(backfill_from_wire(backfill)),

@@ -11,6 +11,7 @@ use super::output_table::OutputChange;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::entity::{Export, Resource};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
@@ -19,7 +20,8 @@ use crate::domain::kind::Kind;
 use crate::domain::names::Names as _;
 use crate::domain::output::{Intake, Output, is_client_topic, selects};
 use crate::domain::principal::SpaceId;
-use crate::domain::queue::{QueueId, QueueLimits};
+use crate::domain::queue::QueueId;
+use crate::domain::queue::policy::QueuePolicy;
 
 impl Catalog {
     /// Whether the cluster has any output.
@@ -80,9 +82,13 @@ impl Catalog {
         self.outputs.by_id.get(&Output::id_of(id.0))
     }
 
-    /// The combined queue limits of a shared subscription or an output; `None` if it no longer exists.
-    pub fn joint_queue_limits(&self, id: QueueId) -> Option<QueueLimits> {
-        self.queue_limits(id.shared_subscription_id()).or_else(|| Some(self.output_of_queue(id)?.limits))
+    /// The space and the combined queue policy of a shared subscription, an output or its dead letters; `None` if the
+    /// owner no longer exists.
+    pub fn joint_queue_policy(&self, id: QueueId) -> Option<(SpaceId, QueuePolicy)> {
+        self.queue_policy(id.shared_subscription_id()).or_else(|| {
+            let output = self.output_of_queue(id)?;
+            Some((output.space.clone(), output.queue_policy(id, self.has(Gate::AUTO_QUEUES))))
+        })
     }
 
     /// The queues of the outputs that match a topic.

@@ -5,9 +5,10 @@ use smol_str::SmolStr;
 use crate::domain::catalog::command::AttributesPatch;
 use crate::domain::catalog::entity::SpaceAttributes;
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queries::listing::Listing;
 use crate::domain::catalog::rejection::Rejection;
-use crate::domain::catalog::resources::space_settings::SpaceSettings;
+use crate::domain::catalog::resources::space_settings::{QueueClass, SpaceSettings};
 use crate::domain::catalog::state::{Catalog, Indices, NameScope};
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::FolderId;
@@ -15,6 +16,7 @@ use crate::domain::labels::Labels;
 use crate::domain::log_options::LogOptions;
 use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::queue::QueueLimits;
+use crate::domain::queue::policy::QueuePolicy;
 use crate::domain::refused_publish::RefusedPublish;
 use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
@@ -109,17 +111,29 @@ impl Catalog {
         self.session_settings(space).map(|settings| settings.topics).unwrap_or_default()
     }
 
-    /// The queue limits of a persistent session, or the combined limits of a shared subscription's queues. `None` if
+    /// The space of a persistent session or a shared subscription, and the setting that limits its queues. `None` if
     /// the session has ended.
-    pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
+    pub fn queue_class(&self, session: SessionId) -> Option<(SpaceId, QueueClass)> {
         let (principal, device_type) = self.session_row(session).filter(|_| session.node == 0)?.owner();
-        let settings = self.session_settings(&principal.space())?;
-        Some(match *principal {
-            Principal::Registry(_) => settings.backend_queue,
-            Principal::Device { .. } if device_type == DeviceType::Service => settings.backend_queue,
-            Principal::Broker(_) if session.is_shared_subscription() => settings.backend_queue,
-            Principal::Device { .. } | Principal::Broker(_) => settings.device_queue,
-        })
+        let class = match *principal {
+            Principal::Registry(_) => QueueClass::Backend,
+            Principal::Device { .. } if device_type == DeviceType::Service => QueueClass::Backend,
+            Principal::Broker(_) if session.is_shared_subscription() => QueueClass::Backend,
+            Principal::Device { .. } | Principal::Broker(_) => QueueClass::Device,
+        };
+        Some((principal.space(), class))
+    }
+
+    /// The space and the queue policy of a persistent session, or of all queues of a shared subscription together.
+    pub fn queue_policy(&self, session: SessionId) -> Option<(SpaceId, QueuePolicy)> {
+        let (space, class) = self.queue_class(session)?;
+        let policy = self.session_settings(&space)?.queue_policy(class, self.has(Gate::AUTO_QUEUES));
+        Some((space, policy))
+    }
+
+    /// The limits up to which a queue keeps its messages even if the disk is short.
+    pub fn queue_limits(&self, session: SessionId) -> Option<QueueLimits> {
+        self.queue_policy(session).map(|(_, policy)| policy.floor)
     }
 
     /// The requested session expiry `asked_s`, capped by the space's setting.

@@ -2,9 +2,9 @@
 //!
 //! Every struct and enum is matched exhaustively here, so a new setting does not compile until it has a row.
 
-use crate::domain::amount::{self, BYTE_UNITS, UNLIMITED, time_text};
+use crate::domain::amount::{self, AUTO, BYTE_UNITS, UNLIMITED, time_text};
 use crate::domain::catalog::resources::space_settings::{SpaceSettings, SpaceSettingsPatch};
-use crate::domain::queue::QueueLimits;
+use crate::domain::queue::policy::QueueSettings;
 use crate::domain::topic_settings::TopicSettings;
 
 /// Identifies one value of [`SpaceSettings`].
@@ -114,22 +114,25 @@ impl SpaceSettingsPatch {
     }
 }
 
-fn limit_texts(QueueLimits { messages_max, bytes_max, age_max_s }: QueueLimits) -> [String; 3] {
-    let messages = messages_max.map_or_else(|| UNLIMITED.to_owned(), |max| max.to_string());
-    [messages, amount::text(bytes_max, &BYTE_UNITS), time_text(age_max_s)]
+fn limit_texts(QueueSettings { messages_max, bytes_max, age_max_s }: QueueSettings) -> [String; 3] {
+    let messages =
+        messages_max.exact().map(|max| max.map_or_else(|| UNLIMITED.to_owned(), |it| it.to_string()));
+    let bytes = bytes_max.exact().map(|max| amount::text(max, &BYTE_UNITS));
+    [messages, bytes, age_max_s.exact().map(time_text)].map(|text| text.unwrap_or_else(|| AUTO.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::domain::catalog::resources::space_settings::QueueLimitsPatch;
+    use crate::domain::queue::policy::LimitSetting::Exact;
 
     #[test]
     fn every_setting_is_reported_under_its_own_key() {
         let limits = |messages_max, bytes_max, age_max_s| QueueLimitsPatch {
-            messages_max: Some(messages_max),
-            bytes_max: Some(bytes_max),
-            age_max_s: Some(age_max_s),
+            messages_max: Some(Exact(messages_max)),
+            bytes_max: Some(Exact(bytes_max)),
+            age_max_s: Some(Exact(age_max_s)),
         };
         let patch = SpaceSettingsPatch {
             expiry_s: Some(60),

@@ -2,6 +2,7 @@
 //! settings and silence thresholds.
 
 use crate::domain::queue::QueueLimits;
+use crate::domain::queue::policy::{LimitSetting, QueuePolicy, QueueSettings};
 use crate::domain::silent_after::SilentAfter;
 use crate::domain::topic_settings::TopicSettings;
 
@@ -11,9 +12,9 @@ pub struct SpaceSettings {
     /// How long a session may outlive its connection, in seconds; 0 allows no persistent sessions.
     pub expiry_s: u32,
     /// The queue limits for a device or a broker client.
-    pub device_queue: QueueLimits,
+    pub device_queue: QueueSettings,
     /// The queue limits for a registry's backend, and for shared subscriptions of a backend or broker.
-    pub backend_queue: QueueLimits,
+    pub backend_queue: QueueSettings,
     /// Registries only: how many seconds a QoS 1 publish to `commands` is stored for its device. 0 disables the
     /// mailbox.
     pub mailbox_s: u32,
@@ -78,15 +79,41 @@ impl SpaceSettingsPatch {
             ..self
         }
     }
+
+    /// Fits the queue limits to format 10, which cannot tell `auto` from its guaranteed values.
+    pub fn fit_queues_to_format_10(&mut self) {
+        self.device_queue = self.device_queue.without_exact(QueueLimits::DEVICE);
+        self.backend_queue = self.backend_queue.without_exact(QueueLimits::BACKEND);
+    }
 }
 
-/// Changes to [`QueueLimits`]. `None` leaves a value unchanged.
+/// Changes to [`QueueSettings`]. `None` leaves a value unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QueueLimitsPatch {
-    /// `Some(None)` lifts the limit.
-    pub messages_max: Option<Option<u64>>,
-    pub bytes_max: Option<u64>,
-    pub age_max_s: Option<u32>,
+    pub messages_max: Option<LimitSetting<Option<u64>>>,
+    pub bytes_max: Option<LimitSetting<u64>>,
+    pub age_max_s: Option<LimitSetting<u32>>,
+}
+
+impl QueueLimitsPatch {
+    /// Replaces each value that equals its counterpart in `guaranteed` by `auto`.
+    fn without_exact(self, guaranteed: QueueLimits) -> Self {
+        fn unless<T: PartialEq>(given: Option<LimitSetting<T>>, value: T) -> Option<LimitSetting<T>> {
+            given.map(|given| if given == LimitSetting::Exact(value) { LimitSetting::Auto } else { given })
+        }
+        Self {
+            messages_max: unless(self.messages_max, guaranteed.messages_max),
+            bytes_max: unless(self.bytes_max, guaranteed.bytes_max),
+            age_max_s: unless(self.age_max_s, guaranteed.age_max_s),
+        }
+    }
+}
+
+/// Which of a space's two queue settings applies to a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueClass {
+    Device,
+    Backend,
 }
 
 impl SpaceSettings {
@@ -94,8 +121,8 @@ impl SpaceSettings {
     pub const fn with_expiry(expiry_s: u32) -> Self {
         Self {
             expiry_s,
-            device_queue: QueueLimits::DEVICE,
-            backend_queue: QueueLimits::BACKEND,
+            device_queue: QueueSettings::AUTO,
+            backend_queue: QueueSettings::AUTO,
             mailbox_s: 0,
             reject_expired_certificates: false,
             disconnect_expired_certificates: false,
@@ -109,10 +136,23 @@ impl SpaceSettings {
         self.disconnect_expired_certificates && !self.reject_expired_certificates
     }
 
+    /// The policy of a session's queue. Without `has_auto`, as before format 11, `auto` means its guaranteed values.
+    pub fn queue_policy(&self, class: QueueClass, has_auto: bool) -> QueuePolicy {
+        let (settings, guaranteed) = match class {
+            QueueClass::Device => (self.device_queue, QueueLimits::DEVICE),
+            QueueClass::Backend => (self.backend_queue, QueueLimits::BACKEND),
+        };
+        if has_auto {
+            settings.policy(guaranteed, self.expiry_s)
+        } else {
+            QueuePolicy::exactly(settings.or(guaranteed))
+        }
+    }
+
     /// The settings after a change.
     #[must_use]
     pub fn patched(&self, patch: &SpaceSettingsPatch) -> Self {
-        let limits = |present: QueueLimits, patch: &QueueLimitsPatch| QueueLimits {
+        let limits = |present: QueueSettings, patch: &QueueLimitsPatch| QueueSettings {
             messages_max: patch.messages_max.unwrap_or(present.messages_max),
             bytes_max: patch.bytes_max.unwrap_or(present.bytes_max),
             age_max_s: patch.age_max_s.unwrap_or(present.age_max_s),

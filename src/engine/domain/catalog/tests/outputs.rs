@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::{Fixture, create_registry};
 use crate::domain::catalog::{Change, Command, Limit, OutputChange, Rejection};
 use crate::domain::id::RegistryId;
-use crate::domain::output::{Intake, Output};
+use crate::domain::output::{Intake, Output, StatedLimits};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueLimits;
+use crate::domain::queue::policy::QueuePolicy;
 use crate::domain::quota::CatalogLimits;
 use crate::domain::timestamp::Timestamp;
 
@@ -21,6 +22,7 @@ pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
         revision: 1,
         intake: Intake::Topics(topics.iter().copied().map(Into::into).collect()),
         limits: QueueLimits { messages_max: None, bytes_max: 4096, age_max_s: 60 },
+        stated_limits: StatedLimits::default(),
         is_paused: false,
         is_paused_by_restore: false,
         is_trusted: true,
@@ -76,4 +78,20 @@ fn quotas_reject_new_outputs_but_allow_updates() {
         assert_eq!(put(&mut fixture, second), Err(Rejection::TooMany { limit, max: 1 }));
         assert_eq!(put(&mut fixture, Output { revision: 2, ..first }), Ok(()));
     }
+}
+
+/// An output dropped acknowledged messages at 1 GiB or after a week, beside an empty disk.
+#[test]
+fn only_stated_limits_make_an_output_drop_messages() {
+    let policies = |bytes, age, has_auto| {
+        let output = Output { stated_limits: StatedLimits { bytes, age }, ..output("r1", &[]) };
+        [output.id, output.dead_letters()].map(|id| output.queue_policy(id, has_auto))
+    };
+    let [messages, dead] = policies(false, false, true);
+    assert_eq!(messages, QueuePolicy::exactly(QueueLimits::UNLIMITED));
+    assert_eq!((dead.floor.bytes_max, dead.ceiling), (4096, QueueLimits::UNLIMITED));
+    let of_bytes = QueuePolicy::exactly(QueueLimits { bytes_max: 4096, ..QueueLimits::UNLIMITED });
+    assert_eq!(policies(true, false, true), [of_bytes; 2]);
+    assert!(policies(false, true, true).iter().all(|it| it.ceiling.age_max_s == 60));
+    assert_eq!(policies(false, false, false), policies(true, true, true));
 }

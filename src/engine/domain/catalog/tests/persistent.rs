@@ -8,6 +8,7 @@ use crate::domain::catalog::{
     UpdateRegistry,
 };
 use crate::domain::id::{BrokerId, DeviceId, PasswordId, RegistryId};
+use crate::domain::queue::policy::LimitSetting::Exact;
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::quota::CatalogLimits;
 use crate::domain::session::{CloseCause, SessionId};
@@ -233,7 +234,7 @@ fn lower_settings_apply_to_the_sessions_that_exist() {
     let [device, backend, other] =
         [(1, "d1"), (2, "r"), (3, "b")].map(|(number, entity)| fixture.resume(id(1, number), entity, "c", 0));
     fixture.leave(id(1, 1), 0, false);
-    let device_queue = QueueLimitsPatch { messages_max: Some(Some(3)), ..QueueLimitsPatch::default() };
+    let device_queue = QueueLimitsPatch { messages_max: Some(Exact(Some(3))), ..QueueLimitsPatch::default() };
     fixture.configure(SpaceSettingsPatch {
         expiry_s: Some(0),
         device_queue,

@@ -114,7 +114,7 @@ fn run_turns(
             directory: node,
             actions: &mut proposals,
             catalog: &OnceCell::new(),
-            group_limits: &BTreeMap::new(),
+            lowered_limits: &BTreeMap::new(),
             pinned_groups: &BTreeSet::new(),
             elapsed: Duration::ZERO,
             now: at(0),

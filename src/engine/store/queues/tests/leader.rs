@@ -81,7 +81,7 @@ fn check_after(mut commands: Vec<QueueCommand>, check: impl FnOnce(CheckedQueue<
         directory: &UnusedNode,
         actions: &mut UnusedNode,
         catalog: &OnceCell::new(),
-        group_limits: &BTreeMap::new(),
+        lowered_limits: &BTreeMap::new(),
         pinned_groups: &BTreeSet::new(),
         elapsed: Duration::ZERO,
         now: start.plus_seconds(WEEK_S.into()),

@@ -21,6 +21,7 @@ use crate::domain::catalog::{
 use crate::domain::id::{BrokerId, OperationId};
 use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::feed::FeedStep;
+use crate::domain::queue::policy::LimitSetting;
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::window::Answer;
@@ -54,8 +55,10 @@ struct Device {
 }
 
 fn limit_broker(world: &mut World) {
-    let backend_queue =
-        QueueLimitsPatch { messages_max: Some(Some(QUEUE_MESSAGES.into())), ..Default::default() };
+    let backend_queue = QueueLimitsPatch {
+        messages_max: Some(LimitSetting::Exact(Some(QUEUE_MESSAGES.into()))),
+        ..Default::default()
+    };
     let sessions =
         SpaceSettingsPatch { expiry_s: Some(SESSION_EXPIRY_S), backend_queue, ..Default::default() };
     let attributes = AttributesPatch { sessions, ..Default::default() };

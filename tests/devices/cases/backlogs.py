@@ -1,0 +1,151 @@
+"""With default settings, queues keep acknowledged messages while there is room. A folder quota stands for the disk."""
+
+import json
+import os
+
+from nodes import Node
+from peers import connected
+from raw_client import RawClient
+from receiver import Receiver
+from rest import FAILED_PRECONDITION, RESOURCE_EXHAUSTED, encoded
+from stage import same, until
+from teams import PAYLOAD_BYTES, QUOTA_EXCEEDED, Team
+
+MIB = 1 << 20
+EVENTS, STATE = "$devices/red-0/events", "$devices/red-0/state"
+
+
+def output_status(red, name="archive"):
+    return red.api.get(f"spaces/red/outputs/{name}")["status"]
+
+
+def queue(red):
+    [session] = red.api.get("sessions", spaceId="red", offline="true")["sessions"]
+    return session["persistence"]["queue"]
+
+
+def publish_large(device, count, topic=EVENTS):
+    payloads = [os.urandom(PAYLOAD_BYTES) for _ in range(count)]
+    device.publish(*payloads, topic=topic)
+    return payloads
+
+
+def a_full_output_rejects_only_its_messages(stage):
+    """An output dropped acknowledged messages at a fixed size, whatever room there was."""
+    node, archive, alarms = Node(stage).up(), Receiver(stage), Receiver(stage)
+    red = Team(node, "red")
+    node.run("quota", "set", "red", "--queue-bytes=4MiB")
+    red.api.call(*red.output("archive", archive.url, topics=["$devices/#", "$lifecycle/+/connected"], format="raw"))
+    red.api.call(*red.output("alarms", alarms.url, topics=[f"{EVENTS}/alarm"], format="raw"))
+    backend, device = connected(node, "red").subscribe(f"{EVENTS}/alarm"), red.device()
+    node.run("output", "pause", "archive")
+    node.run("status")
+    sent = publish_large(device, 5)
+    until(lambda: output_status(red)["fillPercent"] >= 25, "the backlog is measured")
+    assert "will reject its messages in about" in node.run("status", code=1)
+    sent += publish_large(device, 5)
+    until(lambda: output_status(red)["fillPercent"] == 100, "the output is full")
+    assert "archive is full" in node.run("status", code=1)
+    assert 'rookery_output_fill_percent{output="' in node.metrics()
+
+    for topic in (EVENTS, STATE):
+        same(device.verdict_on(b"rejected", topic), QUOTA_EXCEEDED)
+    message = {"entityId": "red-0", "message": {"topic": EVENTS, "payload": encoded(b"rejected"), "qos": 1}}
+    assert "backlog of an output" in red.api.refused(RESOURCE_EXHAUSTED, "POST", "messages:publish", message)
+    device.publish(b"another topic", topic="files/a", retain=True)
+
+    # QoS 0 and lifecycle events miss only the full output.
+    device.paho.publish(f"{EVENTS}/alarm", b"fire")
+    device.paho.publish(STATE, b'{"burning":true}')
+    backend.message(b"fire")
+    same([it.body for it in alarms.until_accepted(1)], [b"fire"])
+    until(lambda: red.api.get("devices/red-0/twin").get("state") == {"burning": True}, "the state is stored")
+    # A clean MQTT 3.1.1 session stays connected, and its deletion must not overtake its state.
+    waiting = RawClient.connected(node, "red-0")
+    waiting.send(waiting.message(1, STATE, b"withheld"), waiting.message(2, STATE, b""))
+    waiting.subscribe("files/none")
+    until(lambda: output_status(red)["drops"] == {"full": 3}, lambda: output_status(red))
+
+    node.run("output", "resume", "archive")
+    same(waiting.acknowledged_until_closed(), [])
+    until(lambda: output_status(red)["waiting"] == 0, "the backlog is delivered")
+    same([it.body for it in archive.accepted() if len(it.body) == PAYLOAD_BYTES], sent)
+    assert not {b"rejected", b"withheld", b"fire"} & {it.body for it in archive.accepted()}
+    device.publish(b"accepted again")
+
+
+def a_forgotten_session_gives_way(stage):
+    """A session lost messages at 16 MiB beside an empty disk. Without that limit, it must not stop its registry."""
+    red = Team(Node(stage).up(), "red")
+    connected(red.node, "red-0", is_kept=True, client_id="forgotten").subscribe("files/#").leave()
+    device = red.device()
+    publish_large(device, 100, "files/a")
+    until(lambda: red.usage()["used"]["queueBytes"] > 100 * PAYLOAD_BYTES, "the backlog is measured")
+    same((queue(red)["messages"], queue(red)["dropped"]), (100, 0))
+    for quota_mib, kept_mib in ((28, 21), (20, 16)):
+        red.node.run("quota", "set", "red", f"--queue-bytes={quota_mib}MiB")
+        until(lambda size=kept_mib * MIB: queue(red)["bytes"] <= size, f"the queue is trimmed to {kept_mib} MiB")
+        assert queue(red)["bytes"] > kept_mib * MIB - 2 * PAYLOAD_BYTES, queue(red)
+        until(lambda: device.verdict_on(b"accepted", "files/a") == 0, "the registry keeps working")
+
+
+def stored_messages_obey_the_disk_reserve(stage):
+    """In a cluster with one registry, states were queued until the disk was too full for any change."""
+    red = Team(Node(stage, settings={"ROOKERY_QUEUES__DISK_RESERVE_BYTES": "1000TiB"}).up(), "red")
+    red.abandon_session("$devices/#")
+    device = red.device()
+    until(lambda: device.verdict_on(b"event") == QUOTA_EXCEEDED, "the disk counts as full")
+    same(device.verdict_on(b"state", STATE), QUOTA_EXCEEDED)
+    device.publish(b"needs no queue", topic="files/a", retain=True)
+    device.publish(b"", topic=STATE)
+
+
+def lower_limits_need_discard(stage):
+    """A file with `session_expiry: 0` deleted a backend's backlog, and reported one change."""
+    node = Node(stage).up()
+    red, url = Team(node, "red"), Receiver(stage).url
+    red.abandon_session(EVENTS)
+    red.api.call(*red.output("archive", url))
+    node.run("output", "pause", "archive")
+    red.device().publish(*[bytes(1000)] * 5)
+
+    def apply(*flags, code=0, **keys):
+        registry = {"id": "red", "name": "red", "folder": "red", "description": "changed"} | keys
+        path = stage.file("changed.json", json.dumps({"registries": [registry]}))
+        return node.run("apply", "-f", path, *flags, code=code)
+
+    update = ("registry", "update", "--id", "red")
+    small = [{"name": "archive", "http": {"url": url}, "queue": {"bytes": "2KiB"}}]
+    for printed in (
+        apply(code=1, session_expiry=0),
+        apply("--dry-run", code=1, backend_queue={"bytes": "2KiB"}),
+        node.run(*update, "--backend-queue", "messages=4", "--yes", code=1),
+    ):
+        assert 'session "abandoned", which holds 5' in printed and "--discard" in printed, printed
+    assert 'output "archive", which holds 5' in apply(code=1, outputs=small)
+    red.api.refused(FAILED_PRECONDITION, *red.output("archive", url, queue={"bytes": "2KiB"}))
+    assert "changed" not in node.run("registry", "get", "--id", "red")
+
+    # These are lower too, but delete nothing.
+    node.run(*update, "--session-expiry", "1h", "--backend-queue", "messages=5,age=1h", "--device-queue", "messages=1")
+    red.api.call(*red.output("archive", url, queue={"bytes": "1MiB", "age": "1h"}))
+    same((queue(red)["messages"], output_status(red)["waiting"]), (5, 5))
+
+    node.run(*update, "--backend-queue", "messages=4", "--discard")
+    apply("--discard", outputs=small)
+    until(lambda: (queue(red)["messages"], output_status(red)["waiting"]) == (4, 2), "the oldest are dropped")
+
+
+def old_defaults_become_auto(stage):
+    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "10"}).up()
+    registry = {"name": "plant", "device_queue": {"messages": 5, "bytes": "16MiB", "age": "7d"}}
+    path = stage.file("plant.json", json.dumps({"registries": [registry]}))
+    node.run("apply", "-f", path)
+    node.run("apply", "-f", path, "--dry-run")
+    node.stop()
+    del node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
+    same(node.up().json("registry", "get", "plant")["device_queue"], {"messages": 5})
+    until(lambda: node.attempt("apply", "-f", path, "--dry-run").returncode == 3, "format 11 tells the limits apart")
+    node.run("apply", "-f", path)
+    node.stop()
+    same(node.up().json("registry", "get", "plant")["device_queue"], registry["device_queue"])
