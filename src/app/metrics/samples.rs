@@ -63,10 +63,15 @@ pub fn operations(
     let environment = Arc::clone(parts.environment);
     let for_traffic = Arc::clone(&environment);
     let spaces = move || space_samples(&environment);
+    let partitions = parts.store.queues();
     let (queues, drops) = queue_samples::sources(parts.store);
     let (fleet, of_spaces) = fleet_samples::sources(parts);
     let sources: Vec<rookery_engine::observe::metrics::Source> = vec![
-        Arc::new(move || totals(&shards).samples()),
+        Arc::new(move || {
+            let mut totals = totals(&shards);
+            totals.wills_lost += partitions.metrics().discarded_wills.load(Ordering::Relaxed);
+            totals.samples()
+        }),
         Arc::new(move || forwarding_samples(&all_shards, &forwarding.counters)),
         Arc::new(move || listener_samples(&listeners, &websockets)),
         Arc::new(storage),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rookery_thresholds::Threshold;
 
+use super::isolation::STOPPED_WILL_SHARE_BYTES;
 use crate::domain::catalog::{Catalog, SPOOL_BYTES_MAX};
 use crate::domain::stamp::Stamp;
 
@@ -15,6 +16,9 @@ const GROWTH_BYTES_MAX: Threshold<u64> = Threshold::new(4 << 20, 1024);
 
 /// Ticks do not wait for a spool whose oldest item has stayed this long, because a partition has stopped.
 const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// Above this size, ticks wait until the spool's sweeper has discarded the excess of stopped partitions.
+const CROWDED_BYTES: u64 = STOPPED_WILL_SHARE_BYTES + SPOOL_BYTES_MAX / 8;
 
 /// A spool that is not empty.
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +43,8 @@ pub(super) struct TickPacing {
     awaited: Option<Stamp>,
     /// The oldest item, and when it was first seen.
     oldest: Option<(Stamp, Instant)>,
+    /// Since when the spool has been above [`CROWDED_BYTES`].
+    crowded_since: Option<Instant>,
 }
 
 impl TickPacing {
@@ -63,7 +69,9 @@ impl TickPacing {
         if bytes > base_bytes + GROWTH_BYTES_MAX.get() {
             self.awaited.get_or_insert(newest);
         }
-        self.awaited.is_none() || now.duration_since(unchanged_since) >= STALL_MAX
+        self.crowded_since = (bytes > CROWDED_BYTES).then(|| self.crowded_since.unwrap_or(now));
+        let has_stalled = |since| now.duration_since(since) >= STALL_MAX;
+        (self.awaited.is_none() || has_stalled(unchanged_since)) && self.crowded_since.is_none_or(has_stalled)
     }
 }
 
@@ -86,6 +94,19 @@ mod tests {
         let steps = [(0, 0, 1, 1), (1, 5, 1, 9), (4, 4, 3, 9), (8, 2, 6, 9), (12, 1, 9, 10), (13, 0, 10, 10)];
         assert_eq!(decisions(steps), [true, false, false, false, false, true]);
         assert_eq!(decisions([(0, 70, 1, 9)]), [false], "a new leader finds the spool full");
+    }
+
+    #[test]
+    fn ticks_let_the_sweeper_make_room_beside_a_stopped_partition() {
+        let steps = [
+            (0, 90, 1, 9),
+            (6, 97, 1, 20),
+            (7, 105, 1, 30),
+            (8, 96, 1, 30),
+            (9, 105, 1, 40),
+            (14, 105, 1, 40),
+        ];
+        assert_eq!(decisions(steps), [false, true, false, true, false, true]);
     }
 
     #[test]

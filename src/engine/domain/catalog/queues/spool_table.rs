@@ -92,7 +92,8 @@ impl SpoolItem {
         }
     }
 
-    fn counted_bytes(&self) -> u64 {
+    /// What the item adds to the size of the spool.
+    pub fn counted_bytes(&self) -> u64 {
         let own = match self {
             Self::Message { topic, payload, properties, client_id, .. } => {
                 topic.len() + payload.len() + properties.len() + client_id.len()
