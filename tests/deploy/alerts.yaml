@@ -173,6 +173,25 @@ tests:
           - {labels: '{alertname="RookeryOutputHasDeadLetters"}', value: 1}
           - {labels: '{alertname="RookeryOutputDrops"}', value: 1}
 
+  - name: a filling output warns, and a full one is critical
+    interval: 1m
+    input_series:
+      - {series: 'rookery_output_info{instance="a", output="e1", owner="plant", name="history"}', values: 1+0x20}
+      - {series: 'rookery_output_fill_percent{instance="a", output="e1"}', values: 0+10x10}
+      - {series: 'rookery_output_fill_percent{instance="b", output="e1"}', values: 0+9x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", output="e1"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing", output="e1", name="history"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RookeryOutputFills"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing", output="e1", name="history"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="RookeryOutputFull"}', value: 1}
+
   - name: a halted rollout fires one alert, although every node reports it
     interval: 1m
     input_series:

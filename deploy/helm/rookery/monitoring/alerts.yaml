@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "queues that {{ $labels.instance }} leads have dropped {{ $value | humanize }} messages ({{ $labels.reason }})"
-          action: "rookery queue list or output list names the owners. Bring the client back, or raise device_queue or backend_queue."
+          action: "rookery queue list or output list names the owners. Bring the client back, lift device_queue or backend_queue, or enlarge the disks."
       - alert: RookeryGroupFallsBehind
         expr: max without (instance, pod) (rookery_group_oldest_seconds) > 300
         for: 5m
@@ -139,6 +139,25 @@ groups:
         annotations:
           summary: "a message has waited {{ $value | humanizeDuration }} for the output {{ $labels.name }} of {{ $labels.owner }}"
           action: "rookery output list says why it is retrying; rookery output test {{ $labels.name }} checks the target."
+      - alert: RookeryOutputFills
+        expr: >-
+          (max without (instance, pod) (rookery_output_fill_percent) >= 25 < 100)
+          * ignoring (owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backlog of the output {{ $labels.name }} of {{ $labels.owner }} takes {{ $value }}% of its disk space"
+          action: "rookery status estimates the time that is left. Fix the target or resume the output before it rejects messages."
+      - alert: RookeryOutputFull
+        expr: >-
+          (max without (instance, pod) (rookery_output_fill_percent) >= 100)
+          * ignoring (owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
+        labels: {severity: critical}
+        annotations:
+          summary: "the output {{ $labels.name }} of {{ $labels.owner }} is full, and its messages are rejected"
+          action: "Fix the target, resume the output or enlarge the disks. To drop the oldest messages instead, set the output's queue.bytes."
       - alert: RookeryOutputHasDeadLetters
         expr: >-
           (sum without (instance, pod) (rookery_output_dead_letters) > 0)
@@ -156,8 +175,8 @@ groups:
           topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
         labels: {severity: critical}
         annotations:
-          summary: "the output {{ $labels.name }} of {{ $labels.owner }} has dropped about {{ $value | printf \"%.0f\" }} messages at the limits of its queue"
-          action: "The messages are lost. Fix the target, or raise the output's queue.bytes or queue.age."
+          summary: "the output {{ $labels.name }} of {{ $labels.owner }} has dropped about {{ $value | printf \"%.0f\" }} messages"
+          action: "The messages are lost. Fix the target, and lift the output's queue limits or enlarge the disks."
       - alert: RookeryRolloutHalted
         expr: max without (instance, pod) (rookery_rollouts_halted) > 0
         for: 1m
