@@ -131,6 +131,11 @@ impl Rule {
         self.devices.get(TYPE).is_some_and(|name| name.parse().is_ok_and(DeviceType::is_application))
     }
 
+    /// Whether a pattern depends on the session's topic list.
+    pub fn has_listed_pattern(&self) -> bool {
+        self.patterns().any(|pattern| is_listed(pattern))
+    }
+
     /// Whether a pattern or an exception contains the device's name.
     pub fn reads_name(&self) -> bool {
         self.publish.iter().chain(&self.subscribe).any(|entry| entry.contains("{name}"))
