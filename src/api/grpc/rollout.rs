@@ -10,6 +10,7 @@ use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::check_name;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
