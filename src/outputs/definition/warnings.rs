@@ -22,6 +22,7 @@ impl Definition {
                 field_of_scalar(expression),
                 template_placeholder(expression).filter(|_| is_topic),
                 missing_name(expression, catalog, space),
+                reversed_zone(expression),
             ];
             warnings
                 .extend(found.into_iter().flatten().map(|warning| InvalidKey::new(setting.clone(), warning)));
@@ -43,6 +44,14 @@ fn template_placeholder(expression: &Expression) -> Option<String> {
     let placeholder = expression.template_placeholder()?;
     Some(format!(
         "{placeholder:?} is literal text; join the parts of a topic with +, as in 'seen/' + device.id"
+    ))
+}
+
+fn reversed_zone(expression: &Expression) -> Option<String> {
+    let (zone, offset) = expression.reversed_zone()?;
+    Some(format!(
+        "the time zone {zone:?} means UTC{offset}, because POSIX reverses the sign; use an offset such as +08:00, or a \
+         name such as Asia/Singapore"
     ))
 }
 
@@ -97,6 +106,8 @@ mod tests {
                 "qos > 0 ? 'a' : 'up/${clientid}/x'",
                 "republish.topic: \"${clientid}\" is literal text",
             ),
+            ("to_unix(text, 'Etc/GMT+8') > 0", "'a'", "\"Etc/GMT+8\" means UTC-08"),
+            ("true", "parse_time(text, 'CET+1')", "\"CET+1\" means UTC-01"),
             ("true", "'up/' + device['name']", "a broker namespace has no devices"),
         ] {
             let found = warnings(when, topic);
@@ -120,6 +131,7 @@ mod tests {
     fn expressions_that_work_cause_no_warning() {
         for (when, topic) in [
             ("json.payload.celsius > 30 && json.device.name != ''", "'up/' + levels[1]"),
+            ("to_unix(text, 'UTC+8') > to_unix(text, 'CST-8')", "parse_time(text, '+08:00')"),
             ("payload.size() > 0 && text.contains('${a}')", "'price/$/' + '${'"),
             ("properties.name == device.labels.name && 'a' in levels", "topic + '/copy'"),
         ] {

@@ -43,6 +43,20 @@ impl Expression {
         })
     }
 
+    /// The first constant time zone whose sign is the opposite of its offset's, and that offset.
+    pub(crate) fn reversed_zone(&self) -> Option<(&str, String)> {
+        self.root.find(&|term| {
+            let Term::Call { function, .. } = term else { return None };
+            let zone = term
+                .operands()
+                .get(1)
+                .copied()
+                .filter(|_| ["parse_time", "to_unix"].contains(&function.name));
+            let Term::Constant(Datum::Text(zone)) = zone? else { return None };
+            Some((zone.as_str(), super::times::reversed_offset(zone)?.to_string()))
+        })
+    }
+
     /// The first `${…}` in a string literal.
     pub(crate) fn template_placeholder(&self) -> Option<&str> {
         self.root.find(&|term| {

@@ -88,6 +88,19 @@ fn times_are_parsed_in_their_zone() {
         ("parse_time('2026-03-29T02:30:00', 'Europe/Berlin')", json!("2026-03-29T01:30:00Z")),
         ("parse_time('2026-07-01T12:00:00-05:00', 'UTC')", json!("2026-07-01T17:00:00Z")),
         ("parse_time('31.12.2026 23:00', '+05:30', '%d.%m.%Y %H:%M')", json!("2026-12-31T17:30:00Z")),
+        // These were read as POSIX zones, with the opposite sign.
+        ("parse_time('2026-07-01T12:00:00', 'UTC+8')", json!("2026-07-01T04:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'GMT+08:00')", json!("2026-07-01T04:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'gmt-5')", json!("2026-07-01T17:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'UTC+5:30')", json!("2026-07-01T06:30:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'UTC +0530')", json!("2026-07-01T06:30:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'CST-8')", json!("2026-07-01T04:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'GMT+0BST,M3.5.0/1,M10.5.0')", json!("2026-07-01T11:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'CET-1CEST,M3.5.0,M10.5.0/3')", json!("2026-07-01T10:00:00Z")),
+        // The zone in these times was parsed, and then ignored.
+        ("parse_time('2026-07-01T12:00:00[Asia/Tokyo]', 'UTC')", json!("2026-07-01T03:00:00Z")),
+        ("parse_time('2026-07-01 12:00 Asia/Tokyo', 'UTC', '%F %R %Q')", json!("2026-07-01T03:00:00Z")),
+        ("parse_time('86400', 'Asia/Tokyo', '%s')", json!("1970-01-02T00:00:00Z")),
     ]);
 }
 
@@ -147,6 +160,7 @@ fn a_failure_names_its_function_and_cause() {
         ("parse_hex('g')", "parse_hex: invalid digit"),
         ("int_be(b'')", "int_be: needs 1 to 8 bytes (got 0)"),
         ("parse_time('2026-07-01T12:00:00')", "parse_time: the time has no UTC offset"),
+        ("parse_time('01.07.26', 'UTC', '%d.%m.%Y')", "parse_time: %Y needs four digits"),
         ("float_be(b'ab')", "float_be: needs 4 or 8 bytes (got 2)"),
         ("to_signed(1, 0)", "to_signed: needs an integer, and a width of 1 to 64 bits"),
         ("to_signed(1, 65)", "to_signed: needs an integer"),
