@@ -179,8 +179,8 @@ settings! {
         /// Bytes in flight to one other node above which its publishers are not read; QoS 0 messages are dropped for a
         /// node that cannot be reached.
         node_backlog_bytes_max: usize = 32 * 1024 * 1024, BACKLOG_BYTES;
-        /// Stored messages sent for one SUBSCRIBE. Further ones are left out.
-        stored_messages_per_subscribe_max: usize = 10_000, ANY;
+        /// Stored messages sent for one SUBSCRIBE. Further ones are left out. Unset: all are sent.
+        stored_messages_per_subscribe_max: Option<usize> = None;
         /// Publish rate per device connection (U-M11). Excess QoS 0 is dropped, and QoS 1 is delayed. 0: no limit.
         device_messages_per_second_max: u32 = 0, ANY;
         /// Publish rate per broker namespace on one node, enforced in the same way. 0: no limit.
@@ -208,7 +208,7 @@ settings! {
         /// Permanent topics per device or registry.
         permanent_topics_per_entity_max: u64 = CatalogLimits::default().permanent_topics_per_entity_max, ANY;
         /// Retained messages on custom topics per device.
-        retained_topics_per_device_max: u64 = CatalogLimits::default().retained_topics_per_device_max, ANY;
+        retained_topics_per_device_max: Option<u64> = None;
         /// Persistent sessions of one device.
         sessions_per_device_max: u64 = CatalogLimits::default().sessions_per_device_max, POSITIVE;
         /// Persistent sessions per registry backend or broker namespace.

@@ -358,13 +358,25 @@ pub struct StoredSelection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredFilter {
     filter: String,
-    name: StoredName,
+    pub(super) name: StoredName,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum StoredName {
+/// The form of a stored message's topic name. The canonical form sorts first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StoredName {
     Rename(Rename),
     Fixed(Arc<str>),
+}
+
+impl StoredName {
+    pub(super) const CANONICAL: Self = Self::Rename(Rename::Canonical);
+
+    pub(super) fn of(&self, topic: &CanonicalTopic) -> Arc<str> {
+        match self {
+            Self::Rename(rename) => rename.name(topic),
+            Self::Fixed(name) => Arc::clone(name),
+        }
+    }
 }
 
 impl StoredFilter {
@@ -393,9 +405,6 @@ impl StoredFilter {
 
     /// The name under which a topic that the filter matches is sent.
     pub fn name(&self, topic: &CanonicalTopic) -> Arc<str> {
-        match &self.name {
-            StoredName::Rename(rename) => rename.name(topic),
-            StoredName::Fixed(name) => Arc::clone(name),
-        }
+        self.name.of(topic)
     }
 }

@@ -172,7 +172,7 @@ fn subscription_settings() -> SubscriptionSettings {
     SubscriptionSettings {
         subscriptions_max: 10_000,
         backend_subscriptions_max: 10_000,
-        stored_messages_per_subscribe_max: 10,
+        stored_messages_per_subscribe_max: None,
         retain_flag_on_stored: true,
         topics: TopicOptions::default(),
     }

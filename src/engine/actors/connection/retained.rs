@@ -1,8 +1,10 @@
 //! Sends retained messages after a SUBACK, at the client's pace, and then the live messages that were held back.
+//! States, configs and monitoring messages take the same path if they are too many to send with the SUBACK.
 //!
 //! If live messages are about to fill the queue meanwhile, they go first, and the retained messages of their topics are
 //! skipped. Closing the session instead would make a client with many topics start over forever.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_thresholds::Threshold;
@@ -19,12 +21,16 @@ use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::held::HeldMessage;
 use crate::actors::shard::link::BacklogState;
 use crate::actors::shard::{self, ShardState, flusher};
+use crate::actors::space::Space;
 use crate::actors::space_actor::messages::{FilterRequest, StoredDelivery};
-use crate::domain::catalog::{Catalog, DueMessage, LogPosition, RetainedReader, StoredMessage};
+use crate::domain::catalog::{
+    BackfillSettings, Catalog, DueDevice, DueMessage, LogPosition, MonitoringReader, RetainedReader,
+    StoredMessage,
+};
 use crate::domain::connection_event::SubscriptionFault;
-
-use crate::domain::principal::SpaceId;
+use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::subscription::SubscriptionOptions;
+use crate::domain::timestamp::Timestamp;
 use crate::mqtt::packet::subscribe::RetainHandling;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -36,6 +42,8 @@ const TOPICS_PER_TURN_MAX: Threshold = Threshold::new(256, 2);
 #[derive(Debug)]
 pub struct CatchUp {
     reader: RetainedReader,
+    /// Read after the retained messages.
+    monitoring: MonitoringReader,
     /// A lower bound for the Raft index of any held message.
     held_from_index: u64,
     /// Whether a stored message was sent with QoS 1 or 2, which live ones could still overtake.
@@ -47,9 +55,10 @@ impl CatchUp {
     pub(super) fn new(environment: &Environment, shard: &mut ShardState, session: &LiveSession) -> Self {
         let held_from_index = environment.catalog.read(Catalog::applied_index);
         flusher::drain_inbox(shard);
-        let reader = RetainedReader::new(session.identity.credential.labels().clone());
+        let labels = session.identity.credential.labels();
         Self {
-            reader: reader.with_client_id(session.client_id_value()),
+            reader: RetainedReader::new(labels.clone()).with_client_id(session.client_id_value()),
+            monitoring: MonitoringReader::new(labels.clone(), session.client_id_value()),
             held_from_index,
             has_used_window: false,
         }
@@ -63,6 +72,43 @@ impl CatchUp {
     /// Stops sending retained messages for a filter.
     pub(super) fn unsubscribe(&mut self, filter: &str) {
         self.reader.remove(filter);
+        self.monitoring.remove(filter);
+    }
+
+    fn is_read(&self) -> bool {
+        self.reader.is_empty() && self.monitoring.is_empty()
+    }
+
+    /// Peeks at the next message and its subscription identifiers. Returns `None` if it must be skipped.
+    fn look(
+        &self,
+        catalog: &Catalog,
+        space: &Space,
+        principal: &Principal,
+        now: Timestamp,
+    ) -> Option<(StoredDelivery, BTreeSet<u32>)> {
+        if !self.reader.is_empty() {
+            let DueMessage { message, name, retain, properties, qos, identifiers } =
+                self.reader.look(catalog, principal, now)?;
+            let payload = message.payload.clone();
+            return Some((StoredDelivery { name, payload, properties, qos, retain }, identifiers));
+        }
+        let DueDevice { device: id, name, identifier } = self.monitoring.look(catalog, principal)?;
+        let (device, mut record) =
+            (catalog.device(id.as_str())?, catalog.monitoring(&id).unwrap_or_default());
+        let presence = catalog.type_of(principal).is_application().then(|| catalog.presence(device));
+        space.presence.merge_into(&id, &mut record);
+        let json = record.to_json_with(&device.registry_id, &id, presence);
+        Some((StoredDelivery::monitoring(name, json), identifier.into_iter().collect()))
+    }
+
+    /// Advances past the next message. Returns the cost of the search, as a number of messages.
+    fn advance(&mut self, catalog: &Catalog, principal: &Principal) -> usize {
+        if self.reader.is_empty() {
+            self.monitoring.advance(catalog, principal);
+            return 0;
+        }
+        self.reader.advance(catalog, principal)
     }
 
     /// Skips retained messages that an earlier subscription has already put among the held live messages. Older values
@@ -114,14 +160,15 @@ impl ConnectionActor {
 }
 
 impl LiveSession {
-    /// Starts reading the retained messages for the filters that were granted at `position`.
+    /// Starts reading the retained messages for the filters that were granted at `position`. With `pacing`, their
+    /// states, configs and monitoring messages are read too.
     pub(super) fn begin_retained<'a>(
         &mut self,
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
         asked: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
-        position: LogPosition,
+        (position, pacing): (LogPosition, Option<BackfillSettings>),
     ) {
         let Some(catch_up) = &mut self.catch_up else { return };
         let is_persistent = self.persistent.is_some();
@@ -130,17 +177,34 @@ impl LiveSession {
             let options = SubscriptionOptions { qos: (*decision).ok()?, ..asked.options };
             // A persistent QoS 1 or 2 subscription gets its retained messages through the session's queue.
             let is_queued = is_persistent && options.qos != QoS::AtMostOnce;
-            (is_wanted && !is_queued && !asked.filter.starts_with('$')).then_some((&asked.filter, options))
+            let may_match = pacing.is_some() || !is_queued && !asked.filter.starts_with('$');
+            (is_wanted && may_match).then_some((&asked.filter, options, is_queued))
         });
         let mut granted = granted.peekable();
-        if granted.peek().is_none() || !environment.catalog.read(|it| it.may_have_retained(&self.space.id)) {
+        if granted.peek().is_none()
+            || pacing.is_none() && !environment.catalog.read(|it| it.may_have_retained(&self.space.id))
+        {
             return;
         }
         // After this the connection has received everything applied before the subscription.
         flusher::drain_inbox(shard);
         let catalog = environment.catalog.view();
-        for (filter, options) in granted {
-            catch_up.reader.add(&catalog, &self.identity.principal, filter, options, position);
+        let principal = &self.identity.principal;
+        for (filter, options, is_queued) in granted {
+            let Some(settings) = pacing else {
+                catch_up.reader.add(&catalog, principal, filter, options, position);
+                continue;
+            };
+            catch_up.monitoring.add(&catalog, principal, filter, options.identifier, settings.topics);
+            if !is_queued {
+                catch_up.reader.add_with_permanent(
+                    &catalog,
+                    principal,
+                    filter,
+                    (options, position),
+                    settings,
+                );
+            }
         }
         catch_up.skip_held(shard, slot.into(), &catalog, &self.space.id);
     }
@@ -173,17 +237,21 @@ impl LiveSession {
         shard: &mut ShardState,
         target: LocalSlot,
     ) -> Option<BacklogState> {
-        let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.reader.is_empty())?;
+        let catch_up = self.catch_up.as_mut().filter(|catch_up| !catch_up.is_read())?;
+        if !catch_up.monitoring.is_empty() {
+            // The catalog lacks the last seconds of activity. The subscriber gets those once they are stored.
+            self.space.repeat_monitoring();
+        }
         let catalog = environment.catalog.view();
         let principal = &self.identity.principal;
         let mut checked = 0;
         while checked < TOPICS_PER_TURN_MAX.get() {
             checked += 1;
-            if catch_up.reader.is_empty() {
+            if catch_up.is_read() {
                 return None;
             }
-            if let Some(due) = catch_up.reader.look(&catalog, principal, shard.time()) {
-                let bytes = due.message.topic.len() + due.properties.len() + due.message.payload.len();
+            if let Some((due, identifiers)) = catch_up.look(&catalog, &self.space, principal, shard.time()) {
+                let bytes = due.name.len() + due.properties.len() + due.payload.len();
                 if shard.is_crowded(target, due.qos, bytes) && catch_up.reader.may_be_overtaken() {
                     if shard.has_waiting(target) {
                         return Some(BacklogState::Waits);
@@ -194,7 +262,9 @@ impl LiveSession {
                 match shard.room_for_retained(target, due.qos, bytes) {
                     Room::Now => {
                         shard.ahead_of_held(target, |shard| {
-                            shard.with_configured_limits(|shard| shard.deliver_retained(target, &due));
+                            shard.with_configured_limits(|shard| {
+                                shard.deliver_retained(target, &due, &identifiers)
+                            });
                         });
                         catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
                     }
@@ -205,24 +275,24 @@ impl LiveSession {
                     }
                 }
             }
-            checked += catch_up.reader.advance(&catalog, principal);
+            checked += catch_up.advance(&catalog, principal);
         }
         Some(BacklogState::Due)
     }
 }
 
 impl ShardState {
-    fn deliver_retained(&mut self, target: LocalSlot, due: &DueMessage) {
-        let DueMessage { message: stored, properties, qos, identifiers } = due;
+    fn deliver_retained(&mut self, target: LocalSlot, due: &StoredDelivery, identifiers: &BTreeSet<u32>) {
+        let StoredDelivery { name, payload, properties, qos, retain } = due;
         let Some(version) = self.get(target).map(|outbox| outbox.version()) else { return };
         let options = PacketOptions::new(version, identifiers.iter().copied());
-        let message = OutgoingMessage::new(&stored.payload, Properties::from_checked(properties), *qos);
+        let message = OutgoingMessage::new(payload, Properties::from_checked(properties), *qos);
         let mut scratch = std::mem::take(&mut self.scratch);
         if *qos == QoS::AtMostOnce {
-            let shared = encode_plain(&mut scratch, &stored.topic, &message, &options, true);
+            let shared = encode_plain(&mut scratch, name, &message, &options, *retain);
             self.deliver_plain(target, &scratch, &shared);
         } else {
-            let frame = encode_acknowledged(&mut scratch, &stored.topic, &message, &options, true);
+            let frame = encode_acknowledged(&mut scratch, name, &message, &options, *retain);
             self.deliver_acknowledged(target, &frame.with_qos(*qos));
         }
         self.scratch = scratch;

@@ -145,7 +145,10 @@ impl LiveSession {
             let decisions = &message.decisions[packet.filters.clone()];
             self.log_refusals(shard, environment, slot, requests, decisions);
             send_suback(shard, slot, packet.identifier, decisions.iter().map(reason_of));
-            let stored = message.stored.get(number).map_or(&[][..], Vec::as_slice);
+            let listed = message.stored.get(number).map_or(Some(&[][..]), Option::as_deref);
+            let pacing =
+                message.pacing.filter(|_| !listed.is_some_and(|it| shard.has_room_for_list(slot, it)));
+            let stored = listed.filter(|_| pacing.is_none()).unwrap_or_default();
             // All filters of a SUBSCRIBE have the same subscription identifier.
             let identifier = requests.first().and_then(|asked| asked.options.identifier);
             let left_out = shard.ahead_of_held(slot.into(), |shard| {
@@ -161,7 +164,8 @@ impl LiveSession {
             if let Some(catch_up) = &mut self.catch_up {
                 catch_up.note_sent(stored);
             }
-            self.begin_retained(environment, shard, slot, requests.iter().zip(decisions), message.position);
+            let asked = requests.iter().zip(decisions);
+            self.begin_retained(environment, shard, slot, asked, (message.position, pacing));
         }
     }
 
@@ -256,6 +260,13 @@ pub(super) fn unsubscribed(shard: &mut ShardState, slot: OutboxSlot, message: &U
 }
 
 impl ShardState {
+    /// Whether [`Self::send_stored`] would send all of these messages.
+    fn has_room_for_list(&mut self, slot: OutboxSlot, stored: &[StoredDelivery]) -> bool {
+        let bytes = stored.iter().map(StoredDelivery::bytes).sum();
+        stored.is_empty()
+            || self.with_configured_limits(|it| it.has_room_for_all(slot.into(), stored.len(), bytes))
+    }
+
     /// Sends stored messages, and returns how many were skipped because the session's queue is full. Closing the
     /// session instead would only make the client resubscribe forever.
     pub(super) fn send_stored(

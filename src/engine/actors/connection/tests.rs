@@ -112,7 +112,7 @@ impl World {
         let subscriptions = SubscriptionSettings {
             subscriptions_max: 10,
             backend_subscriptions_max: 10,
-            stored_messages_per_subscribe_max: 10,
+            stored_messages_per_subscribe_max: None,
             retain_flag_on_stored: true,
             topics: TopicOptions::default(),
         };

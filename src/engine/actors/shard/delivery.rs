@@ -177,6 +177,16 @@ impl ShardState {
         messages < limits.messages_max.div_ceil(2) && state.window.bytes() + bytes <= limits.bytes_max / 2
     }
 
+    /// Whether `messages` stored messages with `bytes` in all fit at once, whatever their QoS.
+    pub fn has_room_for_all(&mut self, target: LocalSlot, messages: usize, bytes: usize) -> bool {
+        let (limits, plain_max) = (self.window_limits(), self.plain_limit());
+        let Some(outbox) = self.get(target) else { return false };
+        let (queued, queued_bytes) = outbox.queued();
+        queued + messages <= limits.messages_max.div_ceil(2)
+            && queued_bytes + bytes <= limits.bytes_max / 2
+            && outbox.output.pending_bytes() + bytes <= plain_max
+    }
+
     /// Whether a retained message of `bytes` can be sent. A QoS 1 or 2 message must fit into the in-flight window,
     /// because newer QoS 0 messages would overtake it in the queue.
     pub fn room_for_retained(&mut self, target: LocalSlot, qos: QoS, bytes: usize) -> Room {

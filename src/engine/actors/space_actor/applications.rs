@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::SpaceActor;
 use super::messages::{FilterRequest, StoredDelivery, Subscribe};
+use super::suback::StoredList;
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, MONITORING};
 use crate::domain::catalog::Catalog;
@@ -50,15 +49,16 @@ impl SpaceActor {
         session: &Session,
         (asked, granted): (&FilterRequest, QoS),
         at_change: Option<&Catalog>,
-        found: &mut Vec<StoredDelivery>,
+        found: &mut StoredList,
     ) {
         let (settings, filter) = (&self.services.settings, asked.filter.as_str());
-        let room = settings.stored_messages_per_subscribe_max.saturating_sub(found.len());
         if filter.starts_with(MONITORING) {
-            return self.monitoring_for_application(session, filter, room, found);
+            return self.monitoring_for_application(session, filter, found);
         }
-        let stored = at_change.map(|it| it.stored_for_application(session, filter, settings.topics, room));
-        found.extend(stored.into_iter().flatten().filter_map(|message| {
+        let Some(catalog) = at_change else { return };
+        let stored = catalog.stored_for_application(session, filter, settings.topics, found.room);
+        found.room -= stored.len();
+        found.messages.extend(stored.into_iter().filter_map(|message| {
             Some(StoredDelivery {
                 name: Arc::clone(&message.topic),
                 payload: message.payload.clone(),
@@ -69,27 +69,17 @@ impl SpaceActor {
         }));
     }
 
-    fn monitoring_for_application(
-        &self,
-        session: &Session,
-        filter: &str,
-        room: usize,
-        found: &mut Vec<StoredDelivery>,
-    ) {
+    fn monitoring_for_application(&self, session: &Session, filter: &str, found: &mut StoredList) {
         let catalog = self.services.catalog.view();
         if catalog.epochs().nth(1).is_some() {
             self.space.repeat_monitoring();
         }
-        for device in catalog.monitored_by_application(session, filter, self.services.settings.topics, room) {
-            if let Some(json) = self.presence_payload(&device) {
-                found.push(StoredDelivery {
-                    name: CanonicalTopic::monitoring(&device).shared(),
-                    payload: json.into(),
-                    properties: Bytes::new(),
-                    qos: QoS::AtMostOnce,
-                    retain: false,
-                });
-            }
-        }
+        let devices =
+            catalog.monitored_by_application(session, filter, self.services.settings.topics, found.room);
+        found.room -= devices.len();
+        found.messages.extend(devices.iter().filter_map(|device| {
+            let name = CanonicalTopic::monitoring(device).shared();
+            Some(StoredDelivery::monitoring(name, self.presence_payload(device)?))
+        }));
     }
 }

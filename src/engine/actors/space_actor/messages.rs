@@ -15,9 +15,10 @@ use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
 use crate::actors::space::Space;
 use crate::budget::MemoryPromise;
-use crate::domain::catalog::{LogPosition, PendingWill, SessionRequest, WillFate};
+use crate::domain::catalog::{BackfillSettings, LogPosition, PendingWill, SessionRequest, WillFate};
 use crate::domain::connection_event::SubscriptionFault;
 use crate::domain::id::DeviceId;
+use crate::domain::memory::DELIVERY_BYTES;
 use crate::domain::session::{DisplacementCause, Session, Will};
 use crate::domain::subscription::SubscriptionOptions;
 use crate::domain::timestamp::Timestamp;
@@ -172,8 +173,11 @@ pub struct Subscribed {
     pub decisions: Vec<Result<QoS, SubscriptionFault>>,
     /// The Raft log position of the command that added the subscriptions, if any were added.
     pub position: LogPosition,
-    /// For each packet, the stored messages to send right after its SUBACK. Empty if nothing was granted.
-    pub stored: Vec<Vec<StoredDelivery>>,
+    /// For each packet, the stored messages to send right after its SUBACK, or `None` if they are too many. Empty if
+    /// nothing was granted.
+    pub stored: Vec<Option<Vec<StoredDelivery>>>,
+    /// How the connection reads the stored messages that it cannot send at once. `None` if it must leave them out.
+    pub pacing: Option<BackfillSettings>,
     /// Whether `stored` has messages that a persistent session normally gets through its queue.
     pub bypasses_queue: bool,
     /// The credit for `stored`, unless that is small.
@@ -200,6 +204,18 @@ pub struct StoredDelivery {
     pub qos: QoS,
     /// Whether the packet has the RETAIN flag (U-T19).
     pub retain: bool,
+}
+
+impl StoredDelivery {
+    /// An upper bound of the message's size in an outbox.
+    pub fn bytes(&self) -> usize {
+        self.name.len() + self.properties.len() + self.payload.len() + DELIVERY_BYTES
+    }
+
+    /// A device's monitoring message.
+    pub fn monitoring(name: Arc<str>, json: String) -> Self {
+        Self { name, payload: json.into(), properties: Bytes::new(), qos: QoS::AtMostOnce, retain: false }
+    }
 }
 
 /// End subscriptions.

@@ -55,8 +55,8 @@ pub struct SubscriptionSettings {
     pub subscriptions_max: usize,
     /// Maximum number of subscriptions of a registry's or broker's session.
     pub backend_subscriptions_max: usize,
-    /// Maximum number of stored messages sent for one SUBSCRIBE.
-    pub stored_messages_per_subscribe_max: usize,
+    /// Maximum number of stored messages sent for one SUBSCRIBE, if the operator has set one.
+    pub stored_messages_per_subscribe_max: Option<usize>,
     /// Whether stored messages are sent with the RETAIN flag (U-T19).
     pub retain_flag_on_stored: bool,
     /// The options for resolving topics.

@@ -5,10 +5,10 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use actix::prelude::Handler;
-use bytes::Bytes;
 
 use super::SpaceActor;
 use super::messages::{ActivityReport, DeviceDeleted, MonitoringStored, ProposeActivity, StoredDelivery};
+use super::suback::StoredList;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::routing::fan_out;
 use crate::domain::address::CanonicalTopic;
@@ -155,32 +155,27 @@ impl SpaceActor {
     }
 
     /// Adds the current record of each matching device to `found`, for a new monitoring subscription (U-T23).
-    pub(super) fn monitoring_snapshots(&self, interest: &Interest, found: &mut Vec<StoredDelivery>) {
+    pub(super) fn monitoring_snapshots(&self, interest: &Interest, found: &mut StoredList) {
         let (Some(scope), Some(registry)) = (interest.monitoring(), self.registry_id()) else { return };
-        let room = self.services.settings.stored_messages_per_subscribe_max.saturating_sub(found.len());
+        let room = found.room;
         let devices: Vec<DeviceId> = match scope {
             MonitoringScope::Device(device) => vec![device.clone()],
             MonitoringScope::EveryDevice => {
                 self.services.catalog.view().monitored_devices(registry).take(room).cloned().collect()
             }
         };
-        found.extend(devices.iter().take(room).filter_map(|device| {
+        found.room = room.saturating_sub(devices.len());
+        found.messages.extend(devices.iter().take(room).filter_map(|device| {
             let record = self.record(device);
             // A subscription to one device is answered even if nothing is known of it yet.
             if record == MonitoringRecord::default() && matches!(scope, MonitoringScope::EveryDevice) {
                 return None;
             }
-            let json = record.to_json(registry, device);
-            monitoring_delivery(interest, &CanonicalTopic::monitoring(device), json)
+            let name =
+                interest.delivered_names(&CanonicalTopic::monitoring(device), &[]).into_iter().next()?;
+            Some(StoredDelivery::monitoring(name, record.to_json(registry, device)))
         }));
     }
-}
-
-/// A monitoring message as a delivery to a new subscription.
-fn monitoring_delivery(interest: &Interest, topic: &CanonicalTopic, json: String) -> Option<StoredDelivery> {
-    let name = interest.delivered_names(topic, &[]).into_iter().next()?;
-    let (payload, properties) = (Bytes::from(json), Bytes::new());
-    Some(StoredDelivery { name, payload, properties, qos: QoS::AtMostOnce, retain: false })
 }
 
 impl Handler<DeviceDeleted> for SpaceActor {

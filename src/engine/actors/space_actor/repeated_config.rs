@@ -53,7 +53,8 @@ impl SpaceActor {
                 bytes += message.payload.len();
                 message.index <= delivered_through && count <= MESSAGES_MAX.get() && bytes <= BYTES_MAX
             });
-            let fits = count <= self.services.settings.stored_messages_per_subscribe_max;
+            let fits =
+                self.services.settings.stored_messages_per_subscribe_max.is_none_or(|max| count <= max);
             (is_delivered && fits && catalog.repeats_subscriptions(change))
                 .then(|| (ChangedSubscriptions::repeated(change, catalog), catalog.for_stored_messages()))
         })

@@ -1,13 +1,15 @@
 //! Collects the stored messages of a granted SUBSCRIBE, and answers the connection.
 //!
-//! The connection sends all these messages directly after the SUBACK. So while the node has no credit for them, the
-//! SUBACK waits too. The list is then dropped and collected again later, because a fleet's lists can fill the memory.
+//! The connection sends a short list directly after the SUBACK. So while the node has no credit for it, the SUBACK
+//! waits too. The list is then dropped and collected again later, because a fleet's lists can fill the memory. A longer
+//! selection is not listed: the connection reads it at the client's pace (`connection::retained`).
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{AsyncContext, Context, Handler, Message};
+use rookery_thresholds::Threshold;
 
 use super::SpaceActor;
 use super::messages::{StoredDelivery, Subscribe, Subscribed};
@@ -16,14 +18,29 @@ use crate::actors::shard;
 use crate::actors::space::SnapshotOfChange;
 use crate::actors::space::traffic::TenantKey;
 use crate::budget::MemoryPromise;
+use crate::domain::catalog::BackfillSettings;
 use crate::domain::connection_event::SubscriptionFault;
-use crate::domain::memory::{DELIVERY_BYTES, SMALL_WORK_BYTES};
+use crate::domain::credential::CredentialReference;
+use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::session::Session;
 use crate::mqtt::qos::QoS;
 use crate::store::ChangedSubscriptions;
 
 /// How long a SUBACK waits for the session's partition, which may be stopped.
 const SPOOL_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// From this many stored messages for one packet on, the connection reads them itself.
+const LISTED_MESSAGES_MAX: Threshold = Threshold::new(256, 4);
+
+/// A live view shows only its first stored messages, and the rest would delay its live ones.
+const LIVE_VIEW_MESSAGES_MAX: usize = 10_000;
+
+/// The stored messages of one packet, while they are collected.
+pub(super) struct StoredList {
+    pub messages: Vec<StoredDelivery>,
+    /// How many more topics may be read. Those that yield no message count too.
+    pub room: usize,
+}
 
 /// A [`Subscribe`] that has been applied.
 pub(super) struct DecidedSubscribe {
@@ -50,24 +67,29 @@ impl Handler<DecidedSubscribe> for SpaceActor {
     }
 }
 
-fn cost_of(stored: &[Vec<StoredDelivery>]) -> usize {
-    let cost = |it: &StoredDelivery| it.name.len() + it.properties.len() + it.payload.len() + DELIVERY_BYTES;
-    stored.iter().flatten().map(cost).sum()
-}
-
 impl SpaceActor {
     pub(super) fn answer_subscribe(&mut self, mut decided: DecidedSubscribe, context: &Context<Self>) {
         let DecidedSubscribe { session, request, decisions, snapshot, changed, .. } = &decided;
         let at_change = snapshot.as_ref().and_then(|snapshot| snapshot.get()?.as_deref());
         let bypasses_queue = !changed.is_logged && at_change.is_some();
         let uses_queue = session.id != request.session_lease.id && !bypasses_queue;
+        let settings = &self.services.settings;
+        let is_live_view = matches!(session.credential, CredentialReference::Token(_));
+        let limit =
+            settings.stored_messages_per_subscribe_max.or(is_live_view.then_some(LIVE_VIEW_MESSAGES_MAX));
+        let pacing = (limit.is_none() && !bypasses_queue).then_some(BackfillSettings {
+            topics: settings.topics,
+            retain_flag_on_stored: settings.retain_flag_on_stored,
+        });
+        let room = limit.unwrap_or(LISTED_MESSAGES_MAX.get());
         let stored = request.packets.iter().map(|packet| {
             let Range { start, end } = packet.filters;
             let granted = request.requests[start..end].iter().zip(&decisions[start..end]);
-            self.stored_for(session, granted, uses_queue, at_change)
+            let list = self.stored_for(session, granted, uses_queue, at_change, room);
+            (list.room > 0 || pacing.is_none()).then_some(list.messages)
         });
         let stored: Vec<_> = stored.collect();
-        let bytes = cost_of(&stored);
+        let bytes: usize = stored.iter().flatten().flatten().map(StoredDelivery::bytes).sum();
         if bytes > SMALL_WORK_BYTES && decided.promise.is_none() {
             decided.promise = shard::current().borrow_mut().promise_now(bytes);
             if decided.promise.is_none() {
@@ -77,8 +99,18 @@ impl SpaceActor {
         let DecidedSubscribe { request, decisions, changed, promise, .. } = decided;
         let Subscribe { packets, requests, at, span, reply, .. } = request;
         let position = changed.position;
-        let subscribed =
-            Subscribed { packets, requests, decisions, position, stored, bypasses_queue, promise, at, span };
+        let subscribed = Subscribed {
+            packets,
+            requests,
+            decisions,
+            position,
+            stored,
+            pacing,
+            bypasses_queue,
+            promise,
+            at,
+            span,
+        };
         self.when_in_effect(&changed, move || reply.send(subscribed));
     }
 

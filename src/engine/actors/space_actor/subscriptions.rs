@@ -7,7 +7,8 @@
 //! live, under the same lock. So each reaches a new subscription exactly once: as a stored one if it is older than the
 //! snapshot, as a live one if it is newer. The connection holds live ones back until the stored ones are sent.
 //!
-//! Custom topics can have many more retained messages, so the connection reads those itself (`connection::retained`).
+//! The connection reads retained messages and large selections itself, from the current catalog
+//! (`connection::retained`).
 //!
 //! A persistent QoS 1 or 2 subscription gets both kinds of stored messages through its queue, triggered by an item in
 //! the spool (the catalog's outbox to the partitions). Its SUBACK waits until the partition has consumed that item, so
@@ -22,7 +23,7 @@ use rookery_thresholds::Threshold;
 use super::SpaceActor;
 use super::applications::{LABEL_INDEX_POLL_INTERVAL, selects_stored};
 use super::messages::{FilterRequest, StoredDelivery, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
-use super::suback::DecidedSubscribe;
+use super::suback::{DecidedSubscribe, StoredList};
 use crate::actors::address::post::post_always;
 use crate::actors::close::CloseReason;
 use crate::actors::session::lease::SessionLease;
@@ -130,23 +131,20 @@ fn limit_shared(
     }
 }
 
-/// The stored messages that a new subscription gets, up to `room`.
+/// Adds the stored messages that a new subscription gets to `found`.
 fn stored_messages(
     interest: &Interest,
     granted: QoS,
     space: &SpaceId,
     catalog: &Catalog,
     retain: bool,
-    mut room: usize,
-) -> Vec<StoredDelivery> {
-    let (Some(selection), SpaceId::Registry(registry)) = (interest.stored(), space) else {
-        return Vec::new();
-    };
-    let mut found = Vec::new();
+    found: &mut StoredList,
+) {
+    let (Some(selection), SpaceId::Registry(registry)) = (interest.stored(), space) else { return };
     for filter in &selection.filters {
-        let selected = catalog.stored_messages(&SpaceId::Registry(registry.clone()), filter.filter(), room);
-        room = room.saturating_sub(selected.messages.len());
-        found.extend(selected.messages.iter().filter_map(|message| {
+        let selected = catalog.stored_messages(space, filter.filter(), found.room);
+        found.room -= selected.messages.len();
+        found.messages.extend(selected.messages.iter().filter_map(|message| {
             // Only canonical topics are ever stored.
             let topic = CanonicalTopic::parse(&message.topic, registry).ok()?;
             let (payload, qos) = (message.payload.clone(), message.qos.min(granted));
@@ -154,7 +152,6 @@ fn stored_messages(
             Some(StoredDelivery { name: filter.name(&topic), payload, properties, qos, retain })
         }));
     }
-    found
 }
 
 impl SpaceActor {
@@ -299,17 +296,18 @@ impl SpaceActor {
         self.answer_subscribe(decided, context);
     }
 
-    /// The stored and monitoring messages to send right after the SUBACK of one packet.
+    /// The stored and monitoring messages to send right after the SUBACK of one packet, up to `room`.
     pub(super) fn stored_for<'a>(
         &mut self,
         session: &Session,
         decided: impl Iterator<Item = (&'a FilterRequest, &'a Result<QoS, SubscriptionFault>)>,
         uses_queue: bool,
         at_change: Option<&Catalog>,
-    ) -> Vec<StoredDelivery> {
+        room: usize,
+    ) -> StoredList {
         let services = Arc::clone(&self.services);
         let (settings, principal) = (&services.settings, &session.principal);
-        let mut stored: Vec<StoredDelivery> = Vec::new();
+        let mut stored = StoredList { messages: Vec::new(), room };
         let mut monitoring = Vec::new();
         for (asked, decision) in decided {
             let (filter, Ok(granted)) = (&asked.filter, decision) else { continue };
@@ -324,15 +322,14 @@ impl SpaceActor {
             if let Some(catalog) = at_change
                 && let Ok(interest) = resolve::filter(principal, filter, catalog, settings.topics)
             {
-                let room = settings.stored_messages_per_subscribe_max.saturating_sub(stored.len());
                 let retain = settings.retain_flag_on_stored;
-                stored.extend(stored_messages(&interest, *granted, &self.space.id, catalog, retain, room));
+                stored_messages(&interest, *granted, &self.space.id, catalog, retain, &mut stored);
             }
             let interest =
                 services.catalog.read(|it| resolve::in_effect(principal, filter, it, settings.topics));
             monitoring.extend(interest.filter(Interest::is_monitoring));
         }
-        deduplicate(&mut stored);
+        deduplicate(&mut stored.messages);
         let has_others = services.catalog.read(|catalog| catalog.epochs().nth(1).is_some());
         if !monitoring.is_empty() && has_others {
             self.space.repeat_monitoring();
@@ -390,6 +387,7 @@ fn refuse(request: Subscribe, decisions: Vec<Result<QoS, SubscriptionFault>>) {
         decisions,
         position,
         stored,
+        pacing: None,
         bypasses_queue: false,
         promise: None,
         at,

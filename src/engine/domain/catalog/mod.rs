@@ -56,6 +56,7 @@ pub(crate) mod tests;
 pub use clients::admission;
 pub use clients::backfill::BackfillSettings;
 pub use clients::messages::Selection;
+pub use clients::monitoring_reader::{DueDevice, MonitoringReader};
 pub use clients::retained::{DueMessage, RetainedReader};
 pub use clients::session_lookup::SessionRow;
 pub use command::{

@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`admission`]; [`sessions`] in their [`session_table`]; the [`session_lookup`] that persistent
 //! sessions share, and an offline [`packed_session`]; [`monitoring`] and the packed [`activity`]; stored [`messages`]
-//! in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`], [`entry_reads`] and
-//! [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
+//! in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`], [`entry_reads`],
+//! [`monitoring_reader`] and [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
 
 pub(super) mod activity;
 pub mod admission;
@@ -13,6 +13,7 @@ pub(super) mod message_scan;
 pub(super) mod message_table;
 pub(super) mod messages;
 pub(super) mod monitoring;
+pub(super) mod monitoring_reader;
 pub(super) mod packed_session;
 mod resend;
 pub(super) mod retained;

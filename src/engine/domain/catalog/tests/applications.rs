@@ -6,7 +6,8 @@ use super::wills::will;
 use super::{Fixture, add_password, device};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{
-    AttributesPatch, Catalog, Change, Command, CreateDevice, OpenSession, SetRules, UpdateDevice,
+    AttributesPatch, BackfillSettings, Catalog, Change, Command, CreateDevice, MonitoringReader, OpenSession,
+    RetainedReader, SetRules, UpdateDevice,
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{DeviceId, RegistryId};
@@ -18,6 +19,7 @@ use crate::domain::pattern::ClientIdValue;
 use crate::domain::resolve::TopicOptions;
 use crate::domain::rule::Rule;
 use crate::domain::rule_selection::select_filter;
+use crate::domain::timestamp::Timestamp;
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
 
@@ -96,6 +98,47 @@ fn stored(catalog: &Catalog) -> Vec<String> {
     let session = catalog.connection(id(1, 0)).unwrap();
     let found = catalog.stored_for_application(session, STATES, TopicOptions::default(), 2);
     found.iter().map(|it| it.topic.to_string()).collect()
+}
+
+/// What `reader` gets for a subscription whose messages the connection reads itself.
+fn read_paced(catalog: &Catalog, reader: &str, filter: &str) -> Vec<String> {
+    let (reader, filter) = (catalog.principal(reader).unwrap(), filter.into());
+    let (mut stored, mut monitoring) = (RetainedReader::default(), MonitoringReader::default());
+    let granted = (QoS::AtLeastOnce.into(), catalog.applied_index().into());
+    stored.add_with_permanent(catalog, &reader, &filter, granted, BackfillSettings::default());
+    monitoring.add(catalog, &reader, &filter, None, TopicOptions::default());
+    let mut names = Vec::new();
+    while !stored.is_empty() {
+        names.extend(stored.look(catalog, &reader, Timestamp::default()).map(|it| it.name.to_string()));
+        stored.advance(catalog, &reader);
+    }
+    while !monitoring.is_empty() {
+        names.extend(monitoring.look(catalog, &reader).map(|it| it.name.to_string()));
+        monitoring.advance(catalog, &reader);
+    }
+    names.sort();
+    names
+}
+
+/// A subscription got only its first 10,000 states or monitoring messages.
+#[test]
+fn the_paced_readers_find_each_permitted_topic_once() {
+    let mut fixture = homes(2_500);
+    let patterns =
+        ["$devices/[owner={id}]/state/#", "$monitoring/[owner={id}]/json", "$monitoring/[owner=dora]/json"];
+    set_rules(&mut fixture, vec![rule("user", &[], &patterns)]);
+    for _ in ["scan", "index"] {
+        let read = |reader, filter| read_paced(&fixture.catalog, reader, filter);
+        assert_eq!(read("dora", STATES), ["$devices/pump-1/state", "$devices/pump/state"]);
+        assert_eq!(read("dora", "$monitoring/+/json"), ["$monitoring/pump-1/json", "$monitoring/pump/json"]);
+        assert_eq!(read("user7", "$monitoring/#").len(), 3);
+        assert_eq!(read("r", STATES).len(), 2_502);
+        assert_eq!(read("r", "devices/pump/state"), ["devices/pump/state"]);
+        assert_eq!(read("r", "$monitoring/pump/json"), ["$monitoring/pump/json"]);
+        assert_eq!(read("r", "$monitoring/+/json"), [""; 0], "no device has connected");
+        assert_eq!(read("lamp7", STATES), [""; 0]);
+        finish_index(&mut fixture);
+    }
 }
 
 #[test]
