@@ -53,7 +53,7 @@ impl VariableSource<'_> {
             let record = catalog
                 .rollout(&device.registry_id, rollout)
                 .and_then(|it| it.record_of(&device.id, device.created_at));
-            return Ok(Datum::text(record.map_or("", |record| record.status.as_str()), budget)?);
+            return Ok(Datum::text(record.map_or("", |record| record.status.in_expressions()), budget)?);
         }
         let twin =
             || StoredTwin::read(catalog, device, name.strip_prefix(PART_PREFIX).unwrap_or_default(), *now);

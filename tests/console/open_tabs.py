@@ -116,10 +116,9 @@ def selection_warnings(browser):
     browser.press("Edit config")
     browser.write("Merge patch", '{"firmware": "2.2"}')
     browser.click("dialog [type=submit]")
-    browser.says("The rollout firmware will overwrite this change.\n2 devices: lamp, pump")
-    browser.says("This is not a bulk change")
-    browser.press("firmware")
-    browser.heading("firmware")
+    browser.press("Done")
+    visit(browser, "devices?where=rollout(%22firmware%22)==%22skipped%22")
+    browser.says("2 devices")
 
 
 def links(city, browser):

@@ -198,7 +198,8 @@ cases!(rollout_safety {
     a_late_failure_keeps_the_next_wave_closed,
     removing_a_key_respects_the_waves,
     an_early_wave_is_a_sample,
-    twin_set_names_the_rollout_that_will_overwrite_it,
+    twin_set_overrides_a_rollout,
+    a_rollback_reaches_disabled_devices,
     doing_nothing_is_not_a_silent_success,
 });
 
@@ -410,6 +411,8 @@ cases!(memory_bounds {
     deep_filters_and_shared_subscriptions_are_in_the_breakdown,
     simultaneous_listings_stay_within_the_limit,
 });
+
+cases!(new_subscribers { states_exceed_the_queue, monitoring_of_many_devices, states_of_a_large_fleet });
 
 cases!(spool { a_retained_feed_is_paced_and_arrives_whole });
 

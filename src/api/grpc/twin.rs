@@ -1,7 +1,8 @@
 //! `rookery.devices.v1.TwinService`.
 //!
 //! Updates use optimistic concurrency: the handler merges the patch, and the catalog stores the result only if the
-//! config version has not changed. [`resend`] publishes stored configs again.
+//! config version has not changed. The same log entry makes contradicting rollouts skip the device. [`resend`]
+//! publishes stored configs again.
 
 mod resend;
 
@@ -13,12 +14,13 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Command, Device, Outcome, Rejection, SetPermanent};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::rollout::change::OverriddenRollout;
 use rookery_engine::domain::rollout::progress::Rollout;
 use rookery_engine::domain::rollout::spec::RolloutPayload;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::twin::{TwinDocument, topic};
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::{CatalogHandle, StoreError};
+use rookery_engine::store::{CatalogHandle, Feature, StoreError};
 use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinService};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::{Request, Response, Status};
@@ -69,15 +71,16 @@ impl ConfigChange {
         let Some(device) = device.filter(|it| catalog.has_unfinished_rollout(&it.registry_id)) else {
             return Vec::new();
         };
-        let is_open = |it: &&Arc<Rollout>| {
-            !it.state.is_finished() && self.patch_of(it).is_some() && it.records.get(&device.id).is_none()
-        };
+        let is_open = |it: &&Arc<Rollout>| self.patch_of(it).is_some() && it.may_patch(&device.id);
         catalog.rollouts_of(&device.registry_id).iter().filter(is_open).cloned().collect()
     }
 
-    fn contradicts(&self, rollout: &Rollout) -> bool {
-        let patch = self.patch_of(rollout).and_then(|it| TwinDocument::parse(it.as_bytes()).ok());
-        patch.is_some_and(|it| it.contradicts(&self.patch))
+    /// `None` unless the rollout gives one of this change's keys another value.
+    fn override_of(&self, rollout: &Rollout) -> Option<OverriddenRollout> {
+        let patch = TwinDocument::parse(self.patch_of(rollout)?.as_bytes()).ok();
+        let mut rest = patch.filter(|it| it.contradicts(&self.patch))?;
+        rest.remove_keys_of(&self.patch);
+        Some(OverriddenRollout { id: rollout.id, is_whole: rest.is_empty() })
     }
 }
 
@@ -123,10 +126,12 @@ impl TwinReading {
         }
     }
 
-    /// Returns the updated twin, still with its old version, and the command that stores it, if anything changed.
+    /// Returns the updated twin, still with its old version, and the command that stores it, if anything changed. A
+    /// config that overrides rollouts is stored even if it is unchanged, which is how a device keeps its version.
     fn plan(
         &self,
         ConfigChange { request, patch, bytes_max }: &ConfigChange,
+        overridden: Vec<OverriddenRollout>,
     ) -> Result<(pb::Twin, Option<Command>), ApiError> {
         self.device.require_own_topics("a twin")?;
         let current = self.stored.version();
@@ -142,7 +147,8 @@ impl TwinReading {
         if !request.replace {
             after.merge(patch);
         }
-        if before.as_ref().map_or(after.is_empty() && !request.replace, |before| *before == after) {
+        let is_same = before.as_ref().map_or(after.is_empty() && !request.replace, |before| *before == after);
+        if is_same && overridden.is_empty() {
             return Ok((pb::Twin { unchanged: true, ..self.to_pb(&request.part, before.as_ref()) }, None));
         }
         let twin =
@@ -163,7 +169,11 @@ impl TwinReading {
             publisher: None,
             tag: None,
         };
-        Ok((twin, Some(Command::ReplaceStored(message, current))))
+        let command = match overridden.is_empty() {
+            true => Command::ReplaceStored(message, current),
+            false => Command::OverrideConfig(message, current, overridden),
+        };
+        Ok((twin, Some(command)))
     }
 }
 
@@ -177,13 +187,19 @@ impl TwinApi {
         }
     }
 
-    /// The unfinished rollouts that will undo a part of this change.
-    async fn overwriters(&self, change: Arc<ConfigChange>) -> Result<Vec<String>, Status> {
+    /// The unfinished rollouts that contradict a change, and have not started its device.
+    async fn rivals(
+        &self,
+        change: Arc<ConfigChange>,
+    ) -> Result<Vec<(Arc<Rollout>, OverriddenRollout)>, Status> {
         let patches = self.backend.catalog.read(|catalog| change.open_patches(catalog));
         let bytes = patches.iter().map(|it| change.patch_of(it).map_or(0, str::len)).sum();
-        let device = change.request.device_id.clone();
-        let rivals: Vec<_> =
-            convert(bytes, move || patches.into_iter().filter(|it| change.contradicts(it)).collect()).await?;
+        let with_override = move |it: Arc<Rollout>| change.override_of(&it).map(|found| (it, found));
+        Ok(convert(bytes, move || patches.into_iter().filter_map(with_override).collect()).await?)
+    }
+
+    /// The rivals that will undo a part of a change, because the cluster's format cannot record the override.
+    async fn overwriters(&self, device: String, rivals: Vec<Arc<Rollout>>) -> Result<Vec<String>, Status> {
         if rivals.is_empty() {
             return Ok(Vec::new());
         }
@@ -200,14 +216,20 @@ impl TwinApi {
 
     /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes
     /// progress. The call's timeout bounds the retries.
-    async fn change(catalog: &CatalogHandle, change: Arc<ConfigChange>) -> Result<pb::Twin, Status> {
+    async fn change(
+        catalog: &CatalogHandle,
+        change: Arc<ConfigChange>,
+        overridden: &[OverriddenRollout],
+    ) -> Result<pb::Twin, Status> {
         let mut is_current = false;
         loop {
             let planned = match TwinReading::of(catalog, &change.request.device_id, &change.request.part) {
                 Ok(reading) => {
-                    let change = Arc::clone(&change);
-                    convert(reading.bytes() + change.request.config.len(), move || reading.plan(&change))
-                        .await?
+                    let (change, overridden) = (Arc::clone(&change), overridden.to_vec());
+                    convert(reading.bytes() + change.request.config.len(), move || {
+                        reading.plan(&change, overridden)
+                    })
+                    .await?
                 }
                 Err(error) => Err(error),
             };
@@ -256,9 +278,14 @@ impl TwinService for TwinApi {
         .await??;
         // This comes first, so that its failure cannot hide that the change was stored.
         let change = Arc::new(change);
-        let overwritten_by = self.overwriters(Arc::clone(&change)).await?;
+        let (rivals, overridden): (Vec<_>, Vec<_>) =
+            self.rivals(Arc::clone(&change)).await?.into_iter().unzip();
+        let (overridden, overwritten_by) = match self.backend.catalog.supports(Feature::TWIN_OVERRIDES) {
+            true => (overridden, Vec::new()),
+            false => (Vec::new(), self.overwriters(change.request.device_id.clone(), rivals).await?),
+        };
         let _guard = self.locks[stripe].lock().await;
-        let twin = Self::change(&self.backend.catalog_for(&call), change).await?;
+        let twin = Self::change(&self.backend.catalog_for(&call), change, &overridden).await?;
         Ok(Response::new(pb::Twin { overwritten_by, ..twin }))
     }
 

@@ -371,7 +371,9 @@ impl CatalogHandle {
         self.until_writable(command).await?;
         self.check_memory(command)?;
         let encoded = || match command {
-            Command::ReplaceStored(..) => self.submit_all_but_last_part(self.encode(command)),
+            Command::ReplaceStored(..) | Command::OverrideConfig(..) => {
+                self.submit_all_but_last_part(self.encode(command))
+            }
             _ => self.encode(command),
         };
         let begun = clock::monotonic();

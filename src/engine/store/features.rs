@@ -62,6 +62,7 @@ impl Feature {
             | SpaceSetting::StrictTopics
             | SpaceSetting::SilentAfter
             | SpaceSetting::DisconnectExpiredCertificates => None,
+            SpaceSetting::SessionsPerDevice => Some(Self::SESSIONS_PER_DEVICE),
         }
     }
 }
@@ -94,4 +95,16 @@ impl Feature {
         Self::since(FORMAT_11, "outputs that read response_topic or correlation_data");
     /// Telling the queue limit `auto` from the numbers that it guarantees.
     pub const AUTO_QUEUES: Self = Self::since(FORMAT_11, "queue limits of auto");
+}
+
+impl Feature {
+    /// A config change that makes unfinished rollouts skip its device.
+    pub const TWIN_OVERRIDES: Self = Self::since(FORMAT_11, "twin changes that override a rollout");
+    /// A command that is stored as failed, because a quota has no room for it.
+    pub const FAILED_COMMANDS: Self = Self::since(FORMAT_11, "records of commands over a quota");
+    /// The registry setting `sessions_per_device`.
+    pub const SESSIONS_PER_DEVICE: Self = Self::since(FORMAT_11, "registries with sessions_per_device");
+    /// A stated quota of retained topics that equals the default of format 10.
+    pub const STATED_RETAINED_QUOTA: Self =
+        Self::since(FORMAT_11, "quotas of exactly 10,000 retained topics");
 }

@@ -136,9 +136,9 @@ impl MemoryGuard {
                     && catalog.persistent_session_of_client(&open.principal, &open.client_id).is_some()
                     && self.resumed.lock().admit(open.id, own.resumed_sessions_max(), catalog)
             }
-            Command::SetPermanent(message) | Command::ReplaceStored(message, _) => {
-                !own.is_critical() && catalog.is_small_update(message)
-            }
+            Command::SetPermanent(message)
+            | Command::ReplaceStored(message, _)
+            | Command::OverrideConfig(message, ..) => !own.is_critical() && catalog.is_small_update(message),
             _ => false,
         }
     }
@@ -155,7 +155,9 @@ impl MemoryGuard {
 /// The space that would need more memory after a client's command, and for what. Subscriptions count as connections.
 fn growth(command: &Command, catalog: &Catalog) -> Option<(SpaceId, SharedResource)> {
     match command {
-        Command::SetPermanent(message) | Command::ReplaceStored(message, _) => {
+        Command::SetPermanent(message)
+        | Command::ReplaceStored(message, _)
+        | Command::OverrideConfig(message, ..) => {
             is_larger(message, catalog).then(|| (message.space.clone(), SharedResource::StoredBytes))
         }
         Command::ChangeMailbox(MailboxChange { device, step: MailboxStep::Send(_), .. }) => {

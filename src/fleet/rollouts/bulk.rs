@@ -72,7 +72,7 @@ impl BulkPass {
             let next = (!steps.is_full()).then(|| self.matches.pop_front());
             let Some((device, created_at)) = next.flatten() else { break };
             let is_same = |it: &Device| it.registry_id == rollout.registry && it.created_at == created_at;
-            let seen = round.see(&device).filter(|it| is_same(it.device) && !it.device.is_disabled);
+            let seen = round.see(&device).filter(|it| is_same(it.device) && candidates.admits(*it));
             let Some(seen) = seen.filter(|_| rollout.records.stored(&device).is_none()) else { continue };
             let usual = || round.start_of(candidates.plan(), seen, Readiness::Listening);
             steps.add_start(device.clone(), candidates.overridden(seen).unwrap_or_else(usual));

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rookery_engine::domain::catalog::Catalog;
+use rookery_engine::domain::catalog::{Catalog, Gate};
 use rookery_engine::domain::rollout::change::DeviceStart;
 use rookery_engine::domain::rollout::progress::Rollout;
 use rookery_engine::domain::rollout::record::RolloutStatus;
@@ -32,15 +32,19 @@ struct NewerPatch<'a> {
 }
 
 impl NewerPatch<'_> {
-    /// Whether the patch was stored for a device. Where the record cannot tell, the config does: storing may have been
-    /// the error, and a record from before the device's creation may be that of an earlier device with the same ID.
     fn was_stored_for(&self, seen: DeviceInView<'_>) -> bool {
-        self.rollout.record_of(&seen.device.id, seen.device.created_at).is_some_and(|record| {
-            let is_doubtful = record.status == RolloutStatus::Error || record.at < seen.device.created_at;
-            let was_started = !record.status.is_overridden() || record.start_index > 0;
-            was_started && (!is_doubtful || self.plan.is_in_config_of(seen))
-        })
+        was_stored(self.rollout, &self.plan, seen)
     }
+}
+
+/// Whether a patch was stored for a device. Where the record cannot tell, the config does: storing may have been the
+/// error, and a record from before the device's creation may be that of an earlier device with the same ID.
+fn was_stored(rollout: &Rollout, plan: &RolloutPlan, seen: DeviceInView<'_>) -> bool {
+    rollout.record_of(&seen.device.id, seen.device.created_at).is_some_and(|record| {
+        let is_doubtful = record.status == RolloutStatus::Error || record.at < seen.device.created_at;
+        let was_started = !record.status.is_overridden() || record.start_index > 0;
+        was_started && (!is_doubtful || plan.is_in_config_of(seen))
+    })
 }
 
 /// The pending devices of one rollout.
@@ -49,6 +53,8 @@ struct PendingSet<'a> {
     plan: Rc<RolloutPlan>,
     /// Oldest first.
     newer: Vec<NewerPatch<'a>>,
+    /// The patches that this one rolls back: those of the same part that an immediate patch refers to.
+    reverted: Vec<(&'a Rollout, Rc<RolloutPlan>)>,
 }
 
 impl<'a> PendingSet<'a> {
@@ -66,20 +72,33 @@ impl<'a> PendingSet<'a> {
                 }));
             }
         }
-        Some(Self { rollout, plan, newer })
+        let is_rollback = rollout.may_be_rollback() && catalog.has(Gate::ROLLBACK_OF_DISABLED);
+        let reverted = (rollout.references.iter().filter(|_| is_rollback))
+            .filter_map(|name| catalog.rollout(&rollout.registry, name))
+            .filter(|it| it.spec.has_target_of(&rollout.spec))
+            .filter_map(|it| Some((&**it, plans.get(it)?)))
+            .collect();
+        Some(Self { rollout, plan, newer, reverted })
+    }
+
+    /// A disabled device takes only a rollback, without which it would get the bad config once it is enabled.
+    fn admits(&self, seen: DeviceInView<'_>) -> bool {
+        !seen.device.is_disabled
+            || self.reverted.iter().any(|(rollout, plan)| was_stored(rollout, plan, seen))
     }
 
     /// The start of a device that has taken a newer change, which this rollout must not undo. Sending the remaining
     /// keys of a patch would be worse than sending none: a version without its URL, for example.
     fn overridden(&self, seen: DeviceInView<'_>) -> Option<DeviceStart> {
-        let Some((_, patch)) = &self.plan.patch else {
-            let record = self.rollout.records.unstarted(&seen.device.id);
-            let record = record.filter(|it| it.status == RolloutStatus::Superseded)?;
+        if let Some(record) =
+            self.rollout.records.unstarted(&seen.device.id).filter(|it| it.status.is_superseded())
+        {
             return Some(DeviceStart::Overridden {
                 by: self.rollout.overrides.name_for(record).into(),
-                is_whole: true,
+                is_whole: record.status == RolloutStatus::Superseded,
             });
-        };
+        }
+        let (_, patch) = self.plan.patch.as_ref()?;
         let newest = self.newer.iter().rfind(|it| it.contradicts && it.was_stored_for(seen))?;
         let mut rest = patch.clone();
         for (_, later) in self.newer.iter().filter(|it| it.was_stored_for(seen)).flat_map(|it| &it.plan.patch)
@@ -92,7 +111,7 @@ impl<'a> PendingSet<'a> {
     /// Classifies a device, regardless of older rollouts.
     fn eligibility(&self, seen: DeviceInView<'_>) -> Eligibility<'a> {
         let (rollout, device) = (self.rollout, seen.device);
-        if device.is_disabled
+        if !self.admits(seen)
             || device.device_type.is_application()
             || !rollout.admits_device(device.created_at)
             || rollout.record_of(&device.id, device.created_at).is_some()
@@ -133,6 +152,11 @@ impl<'a> Candidates<'a> {
             .filter(|it| !rollout.spec.immediate || it.plan.contradicts(&own.plan))
             .collect();
         Some(Self { own, older })
+    }
+
+    /// Whether a device is enabled, or takes this rollout although it is disabled.
+    pub fn admits(&self, seen: DeviceInView<'_>) -> bool {
+        self.own.admits(seen)
     }
 
     /// The plan of the rollout itself.

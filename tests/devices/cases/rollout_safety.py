@@ -3,7 +3,8 @@
 import pathlib
 import re
 
-from rollout_calls import IN_PLANT, Pumps, firmware
+from rest import ABORTED
+from rollout_calls import IN_PLANT, PUMPS, Pumps, firmware
 from stage import same, until
 from swarm import PART
 
@@ -80,14 +81,55 @@ def an_early_wave_is_a_sample(stage):
     assert 3 <= len(older) <= 27, older
 
 
-def twin_set_names_the_rollout_that_will_overwrite_it(stage):
-    # An open rollout silently undid a later hotfix.
-    fleet = Pumps(stage, 1)
-    fleet.start("spring", firmware("2"))
-    for device, patch, is_warned in (("p0000", '"3"', True), ("p0000", '"2"', False), ("d1", '"3"', False)):
-        printed = fleet.node.run("twin", "set", device, "--part", PART, f'{{"version": {patch}}}')
-        same("rollout spring will overwrite" in printed, is_warned)
-    same(fleet.patch({"version": "3"}, "p0000")["overwrittenBy"], [])
+def twin_set_overrides_a_rollout(stage):
+    # An open rollout undid a later hotfix.
+    fleet = Pumps(stage, 6)
+    fixed, partly, agreeing, pinned, later, _untouched = fleet.pumps
+    fleet.patch({"version": "1", "url": "a"}, pinned, part=PART)
+    fleet.report({"version": "2"}, later, PART)
+    where = f'{PUMPS} && part("firmware").?state.version.orValue("") != "2"'
+    fleet.start("spring", firmware("2", where=where, config={"version": "2", "url": "b"}, waves=["100%"], done_when='part("firmware").state.version == "2"'))
+    fleet.api.refused(ABORTED, "PATCH", f"devices/{agreeing}/twin", {"part": PART, "config": {"version": "3"}, "ifVersion": 1})
+    # `later` matches only once it runs the hotfix, and d1 never does.
+    for device in (fixed, later, "d1"):
+        same(fleet.patch({"version": "3", "url": "c"}, device, part=PART)["overwrittenBy"], [])
+    fleet.patch({"version": "3"}, partly, part=PART)
+    fleet.patch({"version": "2", "interval": 5}, agreeing, part=PART)
+    fleet.patch({"version": "1", "url": "a"}, pinned, part=PART)
+    fleet.report({"version": "3"}, later, PART)
+    fleet.restart()
+    fleet.swarm.wake(fleet.pumps)
+    fleet.until_rollout("spring", "done", succeeded=2, skipped=4)
+    skipped = {device: reason for device, reason in fleet.records("spring").items() if reason != "succeeded"}
+    same(skipped, dict.fromkeys((fixed, pinned, later), "overridden") | {partly: "partly_overridden"})
+    same([fleet.twin(it, part=PART)["config"]["version"] for it in fleet.pumps], ["3", "3", "2", "1", "3", "2"])
+
+
+def a_rollback_reaches_disabled_devices(stage):
+    # A device that was disabled during the rollback got the bad config when it was enabled again.
+    fleet, name = Pumps(stage, 4), "firmware-2-1"
+    disabled, enabled_again, late, unstarted = fleet.pumps
+    fleet.swarm.action = lambda _name, _version: "ignores"
+    fleet.swarm.wake(fleet.pumps[:3])
+    fleet.start(name, firmware("2.1", waves=["100%"]))
+    fleet.until_rollout(name, "running", started=3, pending=1)
+    for device in (disabled, enabled_again):
+        fleet.node.run("device", "disable", device)
+    fleet.until_rollout(name, "running", started=1, skipped=2, pending=1)
+    fleet.control("cancel", name)
+    for verb, device in (("enable", enabled_again), ("disable", late), ("disable", unstarted)):
+        fleet.node.run("device", verb, device)
+
+    def versions():
+        return [(fleet.twin(it, part=PART).get("config") or {}).get("version") for it in fleet.pumps]
+
+    fleet.node.run("rollout", "start", "-f", example(stage, "firmware-2-1-rollback"))
+    fleet.until_rollout("firmware-2-1-rollback", "done", succeeded=3)
+    same(versions(), ["2.0", "2.0", "2.0", None])
+    # A bulk change is a rollback only for the devices that the named rollout has changed.
+    for version, where, expected in (("5", PUMPS, ["2.0", "5", "2.0", None]), ("1", f'{PUMPS} && rollout("{name}") != "skipped"', ["1", "1", "1", None])):
+        fleet.bulk("twin", "set", "--part", PART, f'{{"version": "{version}"}}', where=where)
+        until(lambda expected=expected: versions() == expected, lambda expected=expected: f"{expected} in {versions()}")
 
 
 def doing_nothing_is_not_a_silent_success(stage):

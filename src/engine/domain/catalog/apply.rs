@@ -3,6 +3,7 @@
 use super::command::{Change, Command, LogPosition, Mutation};
 use super::entity::Resource;
 use super::event::{Event, Outcome};
+use super::gates::Gate;
 use super::rejection::Rejection;
 use super::resources::registries::Changed;
 use super::state::Catalog;
@@ -55,6 +56,9 @@ impl Catalog {
             Command::ReplaceStored(message, version) => {
                 return self.replace_stored(position, message, version, events);
             }
+            Command::OverrideConfig(message, version, rollouts) => {
+                return self.override_config(position, (message, version), &rollouts, events);
+            }
             Command::ResendConfigs(resend) => return self.resend_configs(position, &resend, events),
             Command::DiscardOperations(ids) => self.operations.discard_plain_updates(&ids),
             Command::TokenUsed { id, at } => self.note_token_use(&id, at),
@@ -62,7 +66,10 @@ impl Catalog {
             Command::LastSeen(batch) => self.last_seen(batch, events),
             Command::ChangeSilence(change) => self.change_silence(change, events),
             Command::SetLimits(limits) => self.limits = limits,
-            Command::ChangeLimits(limits, keys) => self.limits = self.limits.merged(*limits, &keys),
+            Command::ChangeLimits(limits, keys) => {
+                self.limits =
+                    self.limits.merged(limits.in_format(self.has(Gate::MORE_RETAINED_TOPICS)), &keys);
+            }
             Command::ChangeQuotas(folder, changes) => self.change_quotas(folder, changes)?,
             Command::CloseSession(input) => self.close_session(position, &input, events),
             Command::CleanCertificates(input) => self.clean_certificates(input),

@@ -37,7 +37,7 @@ use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
 use crate::domain::refused_publish::RefusedPublish;
-use crate::domain::rollout::change::RolloutChange;
+use crate::domain::rollout::change::{OverriddenRollout, RolloutChange};
 use crate::domain::rule::Rule;
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::{DisplacementCandidate, SessionId, Will};
@@ -100,6 +100,8 @@ pub enum Command {
     ChangeRevocations(RevocationChange),
     /// Compare-and-swap: stores a message only if the topic's current message has this log index. 0 means no message.
     ReplaceStored(SetPermanent, u64),
+    /// As `ReplaceStored` for a device's config, which these rollouts must then not undo. From format 11 on.
+    OverrideConfig(SetPermanent, u64, Vec<OverriddenRollout>),
     /// Publishes stored configs again, without changing them.
     ResendConfigs(ConfigResend),
     /// Removes operations of updates from the history, to free memory.

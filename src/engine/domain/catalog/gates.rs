@@ -144,4 +144,10 @@ impl Gate {
     /// A queue limit that no operator has stated follows the free disk space, and an output drops nothing.
     /// Before: such a limit had a fixed default.
     pub const AUTO_QUEUES: Self = Self::since(11);
+    /// A rollback stores its patch for disabled devices too.
+    /// Before: no rollout started a disabled device.
+    pub const ROLLBACK_OF_DISABLED: Self = Self::since(11);
+    /// A device may retain 100,000 topics, unless the operator has set the quota.
+    /// Before: 10,000, and the catalog did not record whether the operator had set that value.
+    pub const MORE_RETAINED_TOPICS: Self = Self::since(11);
 }

@@ -103,3 +103,11 @@ impl RolloutChange {
         }
     }
 }
+
+/// A patch that a change of one device's config contradicts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OverriddenRollout {
+    pub id: u64,
+    /// Whether the change sets every key of the patch.
+    pub is_whole: bool,
+}

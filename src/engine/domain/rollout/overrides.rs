@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 1000;
 /// One newer change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OverridingChange {
-    /// The name of a rollout or bulk change. Empty for single commands.
+    /// The name of a rollout or bulk change. Empty for changes to single devices.
     pub name: SmolStr,
     /// The devices for which this change has overridden the rollout.
     pub devices: u64,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::overrides::Overrides;
-use super::record::RolloutRecord;
+use super::record::{RolloutRecord, RolloutStatus};
 use super::record_set::RolloutRecords;
 use super::spec::{CommandTemplate, RolloutPayload, RolloutSpec};
 use crate::domain::device_command::{CommandId, MailboxCommand};
@@ -179,6 +179,33 @@ impl Rollout {
             self.overrides.count(&old, -1);
         }
         self.overrides.count(&record, 1);
+    }
+
+    /// Whether this is an unfinished patch that has yet to start or skip a device.
+    pub fn may_patch(&self, device: &DeviceId) -> bool {
+        !self.state.is_finished() && self.template().is_none() && self.records.stored(device).is_none()
+    }
+
+    /// Records that a device's own config change has overridden this patch. The device need not match `where` yet,
+    /// because the change itself can make it match.
+    pub fn override_device(&mut self, device: &DeviceId, is_whole: bool, at: Timestamp) {
+        // A bulk change has only one pass, which would not come back to an unstarted record.
+        let status = match (self.spec.bulk, is_whole) {
+            (true, true) => RolloutStatus::Overridden,
+            (true, false) => RolloutStatus::PartlyOverridden,
+            (false, true) => RolloutStatus::Superseded,
+            (false, false) => RolloutStatus::PartlySuperseded,
+        };
+        let overridden_by = self.overrides.number_of("");
+        self.put_record(
+            device,
+            RolloutRecord { overridden_by, ..RolloutRecord::new(status, self.wave, at, 0) },
+        );
+    }
+
+    /// Whether the change is stored at once and selects by other rollouts, as a rollback does.
+    pub fn may_be_rollback(&self) -> bool {
+        self.spec.immediate && !self.references.is_empty()
     }
 
     /// Removes the record of a device, if it has one.

@@ -38,14 +38,16 @@ pub enum RolloutStatus {
     PartlyOverridden = 15,
     /// Unstarted: a bulk command is meant for the device, but is not in the device's mailbox yet.
     Deferred = 16,
-    /// Unstarted: the device was sent a newer command with the rollout's key. Becomes `Overridden` if the device
-    /// matches `where`, which only the leader can tell.
+    /// Unstarted: the device was sent a newer command with the rollout's key, or newer values for all keys of the
+    /// patch. Becomes `Overridden` if the device matches `where`, which only the leader can tell.
     Superseded = 17,
+    /// Unstarted: as `Superseded`, but for only some keys of the patch. From format 11 on.
+    PartlySuperseded = 18,
 }
 
 impl RolloutStatus {
     /// Every status.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Started,
         Self::Watching,
         Self::Succeeded,
@@ -63,24 +65,32 @@ impl RolloutStatus {
         Self::PartlyOverridden,
         Self::Deferred,
         Self::Superseded,
+        Self::PartlySuperseded,
     ];
 
-    /// The status in the API and in expressions.
+    /// The status in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Started => "started",
             Self::Watching => "watching",
             Self::Succeeded => "succeeded",
             Self::Unchanged | Self::Removed | Self::Overridden | Self::PartlyOverridden => "skipped",
-            Self::Deferred | Self::Superseded => "pending",
+            Self::Deferred | Self::Superseded | Self::PartlySuperseded => "pending",
             _ => "failed",
         }
+    }
+
+    /// The value of `rollout("NAME")`. A removed device was given the change, so a rollback must be able to tell it
+    /// from the other skipped devices.
+    pub const fn in_expressions(self) -> &'static str {
+        if matches!(self, Self::Removed) { self.reason() } else { self.as_str() }
     }
 
     /// Why the device has failed or was skipped; otherwise empty.
     pub const fn reason(self) -> &'static str {
         match self {
-            Self::Started | Self::Watching | Self::Succeeded | Self::Deferred | Self::Superseded => "",
+            Self::Started | Self::Watching | Self::Succeeded => "",
+            Self::Deferred | Self::Superseded | Self::PartlySuperseded => "",
             Self::Reported => "reported",
             Self::TimedOut => "timeout",
             Self::Reverted => "reverted",
@@ -113,7 +123,12 @@ impl RolloutStatus {
 
     /// Whether the record only stores a fact about a device that has not started.
     pub const fn is_unstarted(self) -> bool {
-        matches!(self, Self::Deferred | Self::Superseded)
+        matches!(self, Self::Deferred) || self.is_superseded()
+    }
+
+    /// Whether a newer change has reached a device that has not started.
+    pub const fn is_superseded(self) -> bool {
+        matches!(self, Self::Superseded | Self::PartlySuperseded)
     }
 
     /// Whether a newer change has taken the place of this one.

@@ -39,6 +39,7 @@ use crate::domain::catalog::{
     SetPermanent, TokenCondition,
 };
 use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
+use crate::domain::rollout::change::OverriddenRollout;
 use crate::domain::running_time::PauseChange;
 use crate::domain::session::SessionId;
 use pb::clean_certificates::text::Place;
@@ -80,6 +81,15 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::ReplaceStored(message, version) => Body::ReplaceStored(pb::ReplaceStored {
             message: Some(permanent_to_wire(message)),
             version: *version,
+            overridden: Vec::new(),
+        }),
+        Command::OverrideConfig(message, version, rollouts) => Body::ReplaceStored(pb::ReplaceStored {
+            message: Some(permanent_to_wire(message, format)),
+            version: *version,
+            overridden: rollouts
+                .iter()
+                .map(|it| pb::OverriddenRollout { id: it.id, is_whole: it.is_whole })
+                .collect(),
         }),
         Command::ResendConfigs(resend) => Body::ResendConfigs(pb::ResendConfigs {
             registry_id: resend.registry.to_string(),
@@ -157,9 +167,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::ChangeRollout(change) => Command::ChangeRollout(rollout_change_from_wire(change)?),
         Body::ChangeOnboarding(change) => provisioning_change_from_wire(change)?,
         Body::ChangeRevocations(change) => Command::ChangeRevocations(revocation_change_from_wire(change)?),
-        Body::ReplaceStored(it) => {
-            Command::ReplaceStored(permanent_from_wire(required(it.message, "message")?)?, it.version)
-        }
+        Body::ReplaceStored(it) => replacement_from_wire(it)?,
         Body::ResendConfigs(resend) => Command::ResendConfigs(ConfigResend {
             registry: RegistryId::new(resend.registry_id),
             topics: resend.topics.into_iter().map(Into::into).collect(),
@@ -320,4 +328,14 @@ fn mutation_from_wire(mutation: pb::Mutation) -> Result<Mutation, WireError> {
         idempotency_key: mutation.idempotency_key.map(key_from_wire),
         change: change_from_wire(required(mutation.change, "change")?)?,
     })
+}
+
+fn replacement_from_wire(replacement: pb::ReplaceStored) -> Result<Command, WireError> {
+    let pb::ReplaceStored { message, version, overridden } = replacement;
+    let message = permanent_from_wire(required(message, "message")?)?;
+    if overridden.is_empty() {
+        return Ok(Command::ReplaceStored(message, version));
+    }
+    let rollouts = overridden.iter().map(|it| OverriddenRollout { id: it.id, is_whole: it.is_whole });
+    Ok(Command::OverrideConfig(message, version, rollouts.collect()))
 }

@@ -113,12 +113,12 @@ impl Catalog {
             _ => rollout.room() > 0,
         };
         let is_overridden = matches!(start, DeviceStart::Overridden { .. });
+        let takes_disabled = self.has(Gate::ROLLBACK_OF_DISABLED) && rollout.may_be_rollback();
         has_room
-            && rollout
-                .records
-                .stored(device)
-                .is_none_or(|it| is_overridden && it.status == RolloutStatus::Superseded)
-            && self.device_of_registry(&rollout.registry, device.as_str()).is_some_and(|it| !it.is_disabled)
+            && rollout.records.stored(device).is_none_or(|it| is_overridden && it.status.is_superseded())
+            && self
+                .device_of_registry(&rollout.registry, device.as_str())
+                .is_some_and(|it| !it.is_disabled || takes_disabled)
     }
 
     fn start_device(
