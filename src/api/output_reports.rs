@@ -155,7 +155,6 @@ impl OutputStatuses {
             setting_warnings: Vec::new(),
             ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),
-            unroutable_records: recent::newest(self.parts.of(output).flat_map(|it| &it.unroutable_records)),
             complaints: complaints.into_iter().flatten().collect(),
             silent_partitions: self.backlogs.silent_partitions.iter().copied().map(u32::from).collect(),
             silent_nodes: self.parts.0.silent_nodes.clone(),

@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::output::Output;
-use rookery_proto::rookery::outputs::v1::{IgnoredName, UnroutableRecord};
 use tokio::sync::watch;
 
 use crate::LOG_TARGET;
-use crate::recent::RecentList;
+use crate::recent::RecentNames;
 
 /// The counters run from the start of the node, and survive changes to the output.
 #[derive(Debug, Default)]
@@ -24,10 +23,9 @@ pub struct OutputHealth {
     pub ignored: AtomicU64,
     /// Records that the target has ignored, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
-    pub(crate) ignored_names: RecentList<IgnoredName>,
+    pub(crate) ignored_names: RecentNames,
     /// Records whose topic could not be computed.
     pub unroutable: AtomicU64,
-    pub(crate) unroutable_records: RecentList<UnroutableRecord>,
     /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.
     pub discarded: AtomicU64,
     /// Messages that gave no record.

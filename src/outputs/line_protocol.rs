@@ -1,5 +1,7 @@
 //! Records in the line protocol of InfluxDB.
 
+use std::collections::HashMap;
+
 use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::{Map, Value as Json};
 use time::OffsetDateTime;
@@ -7,48 +9,72 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::definition::target::InfluxKeys;
 
-/// Encodes a record as one line, without the newline; `None` if the record has no values.
-pub(crate) fn line(
-    keys: &InfluxKeys,
-    record: &Map<String, Json>,
-    at: Timestamp,
-) -> Result<Option<String>, String> {
-    let (mut series, mut values) = (escaped(&keys.measurement, &[',', ' ']), Vec::new());
-    let mut nanoseconds = i128::from(at.nanoseconds);
-    for (name, value) in record.iter().filter(|(_, value)| !value.is_null()) {
-        let key = escaped(name, &[',', '=', ' ']);
-        let text = || value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        if keys.time.as_ref() == Some(name) {
-            let time = value.as_str().and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok());
-            let time = time
-                .ok_or_else(|| format!("fields.{name}: must be a time in RFC 3339; from_unix makes one"))?;
-            nanoseconds = time.unix_timestamp_nanos();
-        } else if keys.tags.contains(name) {
-            let tag = text();
-            // The protocol cannot escape control characters, and parsers disagree about backslashes.
-            if tag.contains(char::is_control) || tag.contains('\\') {
-                return Err(format!(
-                    "fields.{name}: a tag must have no line break, control character or backslash"
-                ));
-            }
-            if !tag.is_empty() {
-                series.extend([",", &key, "=", &escaped(&tag, &[',', '=', ' '])]);
-            }
-        } else if keys.integers.contains(name) {
-            let integer = value.as_i64().ok_or_else(|| {
+/// Messages are at least a microsecond apart, so a larger offset could overwrite the next message's point.
+const POINTS_PER_TIME_MAX: u32 = 1000;
+
+/// The points of one message. InfluxDB keeps one value per series, field and time, so a record that would overwrite an
+/// earlier one moves to the next nanosecond. This holds the last such offset for each series, time and field.
+#[derive(Default)]
+pub(crate) struct MessagePoints(HashMap<(String, i128), HashMap<String, u32>>);
+
+impl MessagePoints {
+    /// Encodes a record as one line, without the newline; `None` if the record has no values.
+    pub fn line(
+        &mut self,
+        keys: &InfluxKeys,
+        record: &Map<String, Json>,
+        at: Timestamp,
+    ) -> Result<Option<String>, String> {
+        let (mut series, mut values) = (escaped(&keys.measurement, &[',', ' ']), Vec::new());
+        let mut nanoseconds = i128::from(at.nanoseconds);
+        for (name, value) in record.iter().filter(|(_, value)| !value.is_null()) {
+            let key = escaped(name, &[',', '=', ' ']);
+            let text = || value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            if keys.time.as_ref() == Some(name) {
+                let time = value.as_str().and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok());
+                let time = time.ok_or_else(|| {
+                    format!("fields.{name}: must be a time in RFC 3339; from_unix makes one")
+                })?;
+                nanoseconds = time.unix_timestamp_nanos();
+            } else if keys.tags.contains(name) {
+                let tag = text();
+                // The protocol cannot escape control characters, and parsers disagree about backslashes.
+                if tag.contains(char::is_control) || tag.contains('\\') {
+                    return Err(format!(
+                        "fields.{name}: a tag must have no line break, control character or backslash"
+                    ));
+                }
+                if !tag.is_empty() {
+                    series.extend([",", &key, "=", &escaped(&tag, &[',', '=', ' '])]);
+                }
+            } else if keys.integers.contains(name) {
+                let integer = value.as_i64().ok_or_else(|| {
                 format!(
                     "fields.{name}: must be a whole number within 64 bits, because `influx.integers` names it"
                 )
             })?;
-            values.push(format!("{key}={integer}i"));
-        } else if value.is_number() || value.is_boolean() {
-            // Without a suffix a number is a float, so `21` and `21.5` do not conflict.
-            values.push(format!("{key}={value}"));
-        } else {
-            values.push(format!("{key}=\"{}\"", escaped(&text(), &['"', '\\'])));
+                values.push((key, format!("{integer}i")));
+            } else if value.is_number() || value.is_boolean() {
+                // Without a suffix a number is a float, so `21` and `21.5` do not conflict.
+                values.push((key, value.to_string()));
+            } else {
+                values.push((key, format!("\"{}\"", escaped(&text(), &['"', '\\']))));
+            }
         }
+        if values.is_empty() {
+            return Ok(None);
+        }
+        let taken = self.0.entry((series.clone(), nanoseconds)).or_default();
+        let offset = values.iter().filter_map(|(key, _)| taken.get(key)).max().map_or(0, |last| last + 1);
+        if offset == POINTS_PER_TIME_MAX {
+            return Err(format!(
+                "each: at most {POINTS_PER_TIME_MAX} items may have the same tags and time; set `influx.time` or add a tag"
+            ));
+        }
+        let pairs: Vec<_> = values.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        taken.extend(values.into_iter().map(|(key, _)| (key, offset)));
+        Ok(Some(format!("{series} {} {}", pairs.join(","), nanoseconds + i128::from(offset))))
     }
-    Ok((!values.is_empty()).then(|| format!("{series} {} {nanoseconds}", values.join(","))))
 }
 
 fn escaped(text: &str, special: &[char]) -> String {
@@ -65,7 +91,9 @@ mod tests {
     fn text_stays_text_and_nulls_are_left_out() {
         let keys = json!({ "url": "http://a/write", "measurement": "m 1", "tags": ["t"], "time": "at" });
         let keys: InfluxKeys = serde_json::from_value(keys).unwrap();
-        let write = |record: Json| line(&keys, record.as_object().unwrap(), Timestamp::from_nanoseconds(5));
+        let write = |record: Json| {
+            MessagePoints::default().line(&keys, record.as_object().unwrap(), Timestamp::from_nanoseconds(5))
+        };
         let record = json!({ "t": "a,b=c d", "n": 21, "s": "x\"\\", "none": null, "at": null });
         assert_eq!(write(record).unwrap().unwrap(), r#"m\ 1,t=a\,b\=c\ d n=21,s="x\"\\" 5"#);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! The last records that an output has left out: the names that the target `child` has ignored, and the records that
-//! the target `republish` could not route. They can quote payloads, so they must never reach a log or a metric.
+//! The last names that the target `child` has ignored. They can quote payloads, so they must never reach a log or a
+//! metric.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -7,7 +7,7 @@ use std::fmt;
 
 use parking_lot::Mutex;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_proto::rookery::outputs::v1::{IgnoredName, UnroutableRecord};
+use rookery_proto::rookery::outputs::v1::IgnoredName;
 
 /// The oldest entry is dropped first.
 const ENTRIES_MAX: usize = 10;
@@ -15,76 +15,32 @@ const ENTRIES_MAX: usize = 10;
 const NAME_BYTES_MAX: usize = 128;
 const DETAIL_BYTES_MAX: usize = 256;
 
-/// An entry of a [`RecentList`].
-pub trait RecentEntry: Clone {
-    /// A newer entry replaces an older one with the same key.
-    fn key(&self) -> (&str, &str);
-
-    fn time(&self) -> Option<prost_types::Timestamp>;
-}
-
-impl RecentEntry for IgnoredName {
-    fn key(&self) -> (&str, &str) {
-        (&self.name, "")
-    }
-
-    fn time(&self) -> Option<prost_types::Timestamp> {
-        self.time
-    }
-}
-
-impl RecentEntry for UnroutableRecord {
-    fn key(&self) -> (&str, &str) {
-        (&self.device_id, &self.missing_key)
-    }
-
-    fn time(&self) -> Option<prost_types::Timestamp> {
-        self.time
-    }
-}
-
-/// One output's distinct entries on this node, newest first.
+/// One output's distinct names on this node, newest first.
 #[derive(Default)]
-pub(crate) struct RecentList<Entry>(Mutex<VecDeque<Entry>>);
+pub(crate) struct RecentNames(Mutex<VecDeque<IgnoredName>>);
 
-impl<Entry> fmt::Debug for RecentList<Entry> {
+impl fmt::Debug for RecentNames {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RecentList").finish_non_exhaustive()
+        f.debug_struct("RecentNames").finish_non_exhaustive()
     }
 }
 
-impl<Entry: RecentEntry> RecentList<Entry> {
-    fn add(&self, entry: Entry) {
-        let mut entries = self.0.lock();
-        entries.retain(|known| known.key() != entry.key());
-        entries.truncate(ENTRIES_MAX - 1);
-        entries.push_front(entry);
-    }
-
-    pub fn list(&self) -> Vec<Entry> {
-        self.0.lock().iter().cloned().collect()
-    }
-}
-
-impl RecentList<IgnoredName> {
+impl RecentNames {
     pub fn note(&self, name: &str, reason: &str, publisher_id: &str, at: Timestamp) {
-        self.add(IgnoredName {
+        let entry = IgnoredName {
             name: truncated(name, NAME_BYTES_MAX),
             reason: truncated(reason, DETAIL_BYTES_MAX),
             publisher_id: publisher_id.to_owned(),
             time: Some(time_of(at)),
-        });
+        };
+        let mut entries = self.0.lock();
+        entries.retain(|known| known.name != entry.name);
+        entries.truncate(ENTRIES_MAX - 1);
+        entries.push_front(entry);
     }
-}
 
-impl RecentList<UnroutableRecord> {
-    pub fn note(&self, device_id: &str, missing_key: &str, topic: &str, at: Timestamp) {
-        self.add(UnroutableRecord {
-            device_id: device_id.to_owned(),
-            missing_key: truncated(missing_key, NAME_BYTES_MAX),
-            topic: truncated(topic, DETAIL_BYTES_MAX),
-            time: Some(time_of(at)),
-        });
+    pub fn list(&self) -> Vec<IgnoredName> {
+        self.0.lock().iter().cloned().collect()
     }
 }
 
@@ -97,10 +53,10 @@ fn time_of(at: Timestamp) -> prost_types::Timestamp {
 }
 
 /// Combines the lists of several nodes into one list with the same limit.
-pub fn newest<'a, Entry: RecentEntry + 'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Entry> {
+pub fn newest<'a>(entries: impl Iterator<Item = &'a IgnoredName>) -> Vec<IgnoredName> {
     let (mut entries, mut seen) = (entries.collect::<Vec<_>>(), BTreeSet::new());
-    entries.sort_by_key(|entry| Reverse(entry.time().map(|time| (time.seconds, time.nanos))));
-    entries.into_iter().filter(|&entry| seen.insert(entry.key())).take(ENTRIES_MAX).cloned().collect()
+    entries.sort_by_key(|entry| Reverse(entry.time.map(|time| (time.seconds, time.nanos))));
+    entries.into_iter().filter(|&entry| seen.insert(&entry.name)).take(ENTRIES_MAX).cloned().collect()
 }
 
 #[cfg(test)]
@@ -109,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_lists_of_two_nodes_give_the_newest_distinct_names() {
-        let nodes = [RecentList::<IgnoredName>::default(), RecentList::default()];
+        let nodes = [RecentNames::default(), RecentNames::default()];
         for (at, name) in (0..40).chain([35, 35, 35]).enumerate() {
             nodes[at % 2].note(&name.to_string(), "unknown", "hub", Timestamp::from_nanoseconds(at as u64));
         }

@@ -266,7 +266,6 @@ impl Outputs {
                 discarded: health.discarded.load(Ordering::Relaxed),
                 ignored_names: if lists_records { health.ignored_names.list() } else { Vec::new() },
                 unroutable: health.unroutable.load(Ordering::Relaxed),
-                unroutable_records: if lists_records { health.unroutable_records.list() } else { Vec::new() },
                 failing: failing as u64,
                 fill_ppm: (self.fill(id) * 1e6) as u32,
                 problem,

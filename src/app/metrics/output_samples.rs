@@ -103,7 +103,7 @@ fn unroutable_records(outputs: &Outputs) -> Family {
     });
     Family {
         name: "rookery_output_unroutable_records",
-        help: "Records of an `output` that were skipped, because `republish.topic` read a missing key",
+        help: "Records of an `output` for which `republish.topic` read a missing key",
         values: values.collect(),
     }
 }

@@ -39,7 +39,7 @@ export async function outputPage({ id, name, signal }) {
   let output = await get(path, {}, signal);
   const [head, body] = [make('div.head', make('h1', output.name)), make('div.stack.output')];
   const [warnings, status, keys] = [make('div.stack'), make('div'), make('div')];
-  const [ignored, unroutable] = [make('div'), make('div')];
+  const ignored = make('div');
   const outcome = make('div', { role: 'status' });
   const refresh = async () => {
     try {
@@ -53,9 +53,8 @@ export async function outputPage({ id, name, signal }) {
   };
   const buttons = mayEdit() ? actions(() => output, refresh, outcome) : undefined;
   const dead = mayReadMessages() ? deadLetters(path, refresh, signal) : undefined;
-  const parts = [warnings, outcome, make('div.columns', status, keys), ignored, unroutable, dead?.node];
+  const parts = [warnings, outcome, make('div.columns', status, keys), ignored, dead?.node];
   const [showWarnings, showStatus, showKeys, showIgnored] = [warnings, status, keys, ignored].map(whenChanged);
-  const showUnroutable = whenChanged(unroutable);
   const draw = () => {
     const { status: now, ...rest } = output;
     const texts = [...now.topicWarnings, ...(now.settingWarnings ?? [])];
@@ -69,8 +68,6 @@ export async function outputPage({ id, name, signal }) {
     showKeys(rest, () => [outputKeys(output), about(output)]);
     ignored.hidden = !now.ignoredNames?.length;
     showIgnored(now.ignoredNames, () => ignoredCard(now, id));
-    unroutable.hidden = !now.unroutableRecords?.length;
-    showUnroutable(now.unroutableRecords, () => unroutableCard(now));
     buttons?.update(now);
     dead?.update(now.dead, isComplete(now));
     // At first, and if the output was deleted and is there again.
@@ -142,18 +139,6 @@ function ignoredCard({ ignoredNames = [] }, registryId) {
   });
   const hint = make('p.hint', t('output.ignored_names_hint'));
   return make('section.card', make('h2', t('output.ignored_names')), make('ul.rows', rows), hint);
-}
-
-/** @param {Status} status */
-function unroutableCard({ unroutableRecords = [] }) {
-  const rows = unroutableRecords.map(({ deviceId, missingKey, topic, time }) => {
-    const device = deviceId && [make('a.link', { href: pageOf('device', deviceId) }, nameText(deviceId)), ' · '];
-    const source = make('span.soft', ' · ', when(time));
-    const reason = make('p.soft', pieces('output.missing_key', { key: make('code', make('bdi', missingKey)) }));
-    return make('li', make('div', device, make('code', make('bdi', topic)), source, reason));
-  });
-  const hint = make('p.hint', t('output.unroutable_records_hint'));
-  return make('section.card', make('h2', t('output.unroutable_records')), make('ul.rows', rows), hint);
 }
 
 /** @param {Output} output */

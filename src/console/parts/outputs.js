@@ -34,7 +34,6 @@ import { silence } from './queues.js';
  * @property {string[]} [settingWarnings]
  * @property {{name: string, reason: string, publisherId: string, time: string}[]} [ignoredNames]
  * @property {number} [unroutable]
- * @property {{deviceId: string, missingKey: string, topic: string, time: string}[]} [unroutableRecords]
  * @property {number[]} silentPartitions
  * @property {string[]} silentNodes
  */

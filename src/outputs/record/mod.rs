@@ -30,7 +30,7 @@ use crate::definition::Definition;
 use crate::definition::keys::RecordFormat;
 use crate::definition::target::{InfluxKeys, TargetKeys};
 use crate::expression::{Expression, NoValue, Variables};
-use crate::line_protocol;
+use crate::line_protocol::MessagePoints;
 use crate::loops::BridgeTrail;
 use crate::republishing::{NO_COMMANDS, is_republished, kind_of};
 
@@ -84,10 +84,8 @@ pub(crate) struct Rendering {
     pub skipped: &'static str,
     /// The keys that expressions did not find, each as `EXPRESSION: KEY`.
     pub missing_keys: BTreeSet<String>,
-    /// How many records were skipped because `republish.topic` read a missing key.
+    /// For how many records `republish.topic` read a missing key.
     pub unroutable: u32,
-    /// The missing key of the last such record.
-    pub unroutable_key: Option<SmolStr>,
 }
 
 /// Why a message becomes a dead letter before it is sent.
@@ -150,6 +148,7 @@ impl Renderer {
             subject: &subject,
             variables: Variables::new(&source, &subject.budget),
             bytes_left: RECORDS_BYTES_MAX,
+            points: MessagePoints::default(),
             made: Rendering::default(),
         };
         evaluation.add_records()?;
@@ -164,6 +163,7 @@ struct Evaluation<'a> {
     variables: Variables<'a>,
     /// The unused part of [`RECORDS_BYTES_MAX`].
     bytes_left: usize,
+    points: MessagePoints,
     made: Rendering,
 }
 
@@ -223,19 +223,19 @@ impl Evaluation<'_> {
             return Ok(false);
         }
         let Definition { fields, payload, target, format, .. } = self.definition;
+        let mut missing_in_topic = None;
         match self.key()? {
-            Ok(key) => record.key = key,
-            Err(missing) if target.is_republish() => {
-                self.made.unroutable += 1;
-                self.made.unroutable_key = Some(missing);
-                self.made.skipped = "`republish.topic` reads a missing key";
+            Ok(None) if target.is_republish() => {
+                self.made.skipped = "`republish.topic` gives null";
                 return Ok(false);
             }
-            Err(_missing) => {}
-        }
-        if record.key.is_none() && target.is_republish() {
-            self.made.skipped = "`republish.topic` gives null";
-            return Ok(false);
+            Ok(key) => record.key = key,
+            Err(_missing) if target.is_republish() && self.subject.is_of_inactive_device() => {
+                self.made.unroutable += 1;
+                self.made.skipped = "`republish.topic` reads a missing key of a deleted or disabled device";
+                return Ok(false);
+            }
+            Err(missing) => missing_in_topic = target.is_republish().then_some(missing),
         }
         let mut is_computed = true;
         if let TargetKeys::Influx(keys) = target {
@@ -257,6 +257,12 @@ impl Evaluation<'_> {
             record.body = formats::formatted(*format, self.subject, &record.id, replacement);
         } else {
             self.write_fields(record)?;
+        }
+        // This comes last, because a record that is skipped anyway needs no topic.
+        if let Some(missing) = missing_in_topic {
+            self.made.unroutable += 1;
+            record.body = Bytes::new();
+            return Err(invalid("republish.topic", format_args!("reads the missing key {missing:?}")));
         }
         // A message that is forwarded as it is has only the limit of its payload.
         self.charge(record, if is_computed { record.body.len() } else { 0 })?;
@@ -320,7 +326,7 @@ impl Evaluation<'_> {
         if scalars.values().filter_map(Json::as_str).map(str::len).sum::<usize>() > self.bytes_left {
             return Err(RenderError::TooLarge);
         }
-        line_protocol::line(keys, &scalars, self.subject.message.at).map_err(RenderError::Invalid)
+        self.points.line(keys, &scalars, self.subject.message.at).map_err(RenderError::Invalid)
     }
 
     /// The JSON that a record without fields has instead of the payload.

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_engine::domain::address::{CanonicalTopic, LIFECYCLE};
+use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
 use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
@@ -16,6 +16,7 @@ use crate::budget::{Budget, OverBudget};
 use crate::datum::Datum;
 use crate::decode::{PayloadDecoder, Undecodable};
 use crate::expression::{NoValue, device_variable};
+use crate::republishing::kind_of;
 
 /// The user properties of a message, in their order.
 pub(crate) fn user_properties(message: &QueuedMessage) -> impl Iterator<Item = (&str, &str)> {
@@ -85,6 +86,16 @@ impl<'a> RenderedMessage<'a> {
 
     pub fn is_of_deleted_device(&self) -> bool {
         !device_of(self.message).is_empty() && self.device().is_none()
+    }
+
+    /// Whether the device that a config belongs to, or else the publisher, is deleted or disabled.
+    pub fn is_of_inactive_device(&self) -> bool {
+        let is_config =
+            self.topic().starts_with(DEVICES) && kind_of(&self.message.topic) == Some(Kind::Config);
+        match is_config {
+            true => self.addressee().is_none(),
+            false => self.is_of_deleted_device() || self.device().is_some_and(|it| it.is_disabled),
+        }
     }
 
     /// The variable `device` for a deleted device. It has a name only if the message is a lifecycle event.

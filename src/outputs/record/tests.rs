@@ -65,6 +65,21 @@ fn long_numbers_survive_items_and_tags() {
     assert!(lines[0].starts_with(r#"m,sim=89490200001234567891 all="[89490200001234567891]" "#), "{lines:?}");
 }
 
+/// InfluxDB kept only the last of a message's items.
+#[test]
+fn items_of_one_influx_series_get_distinct_times() {
+    let influx = json!({ "url": "http://a/write", "measurement": "m", "tags": ["t"] });
+    let keys = json!({ "influx": influx, "each": "json", "fields": { "t": "item.t", "v": "item.v", "w": "item.w" } });
+    let offsets = |payload: &[u8]| -> Vec<u64> {
+        let time = |line: &String| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+        bodies(keys.clone(), payload).iter().map(|line| time(line) - 0x1849_e505_535f_ea2f).collect()
+    };
+    assert_eq!(offsets(br#"[{"v":1}, {"v":2}, {"v":3,"t":"a"}, {"w":4}, {"v":5,"w":6}]"#), [0, 1, 0, 0, 2]);
+    assert_eq!(offsets(&readings(1000)).last(), Some(&999));
+    let error = render(keys.clone(), &readings(1001)).unwrap_err().to_string();
+    assert!(error.contains("at most 1000 items may have the same tags and time"), "{error}");
+}
+
 #[test]
 fn binary_payloads_are_decoded_and_their_bytes_are_marked() {
     let payload = b"\x81\x42\x01\x02";

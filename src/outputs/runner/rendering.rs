@@ -5,18 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_engine::clock;
-use rookery_engine::domain::address::DEVICES;
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::kind::Kind;
-use rookery_engine::domain::queue::QueuedMessage;
 
 use super::lanes::LaneMessage;
 use super::memory::MemoryCharge;
 use super::shared::RunnerState;
 use crate::pace::now;
-use crate::record::{OutputRecord, device_of};
-use crate::republishing::kind_of;
+use crate::record::OutputRecord;
 use crate::turns::TURN;
 
 /// The records of a batch may exceed `batch.bytes`, which counts messages, by this factor.
@@ -111,15 +106,6 @@ fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalo
         Ok(rendering) => {
             records = rendering.records;
             source.unroutable = rendering.unroutable;
-            if let Some(key) = rendering.unroutable_key {
-                let (device, topic) = (device_concerned(&source.message), &source.message.topic);
-                state.health.unroutable_records.note(
-                    device,
-                    &key,
-                    &String::from_utf8_lossy(topic),
-                    clock::now(),
-                );
-            }
         }
         Err(error) => source.error = Some(error),
     }
@@ -127,12 +113,4 @@ fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalo
         records.retain(|record| unsent.contains(&record.id));
     }
     MessageRecords { source, records }
-}
-
-/// The device that a config belongs to, or else the publisher. Empty if there is none.
-fn device_concerned(message: &QueuedMessage) -> &str {
-    let config_topic =
-        str::from_utf8(&message.topic).ok().filter(|_| kind_of(&message.topic) == Some(Kind::Config));
-    let addressee = config_topic.and_then(|topic| topic.strip_prefix(DEVICES)?.split('/').nth(1));
-    addressee.unwrap_or_else(|| device_of(message))
 }

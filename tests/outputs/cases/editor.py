@@ -253,6 +253,5 @@ def republish_target(stage):
     site.apply(lost={"topics": ["lost/#"], "republish": {"topic": "'alerts/' + device.labels[text]"}})
     site.client().publish(MARKUP.encode(), topic="lost/alert")
     browser.open(f"outputs/{REGISTRY}/lost")
-    browser.says("Recent unroutable records")
-    browser.says(f"Missing key: {MARKUP}")
-    browser.says("pump-1 · lost/alert")
+    browser.says("reads the missing key")
+    browser.says("lost/alert")

@@ -23,6 +23,12 @@ def influx_points(stage, influx):
     second = {"time": "1970-01-01T00:02:00Z", "place": place, "celsius": 21.5, "note": note}
     same(influx.query("SELECT * FROM readings"), [first, second])
 
+    # The items of one message overwrote each other.
+    plant.apply(out=influx.output(fields={"place": "'hall'", "volts": "item"}, tags=["place"]) | {"each": "json"})
+    plant.client().publish([231, 232, 233], [234, 235])
+    plant.until_status(waiting=0, dead=0)
+    same([it["volts"] for it in influx.query("SELECT volts FROM readings")], [231, 232, 233, 234, 235])
+
 
 def influx_integers(stage, influx):
     plant = Plant(stage)

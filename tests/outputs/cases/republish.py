@@ -122,22 +122,23 @@ def unroutable_records(stage):
     site.client("d2").publish([35], topic="up/" + "€" * 200)
     node.run("twin", "set", "pump-3", '{"a":1}')
 
-    def shown(name):
-        records = node.json("output", "get", name)["status"]["unroutable_records"]
-        return sorted((it["device_id"], it["missing_key"], it["topic"]) for it in records)
-
-    site.until_status(state="ok", waiting=0, sent=1, skipped=5, unroutable=3, complaints=[])
-    same(shown("out"), [("d1", "site", "up/site"), ("d2", "€" * 42, "up/" + "€" * 84)])
-    site.until_status("down", skipped=1, unroutable=1)
-    same(shown("down"), [("d3", "hub", "$devices/d3/config")])
-    assert "reads a missing key" in site.preview("d1", "up/site", "[35]")["skipped"]
-
-    for role, path, has_records in [("reader", "/out", True), ("viewer", "/out", False), ("reader", "", False)]:
-        code, answer = node.rest("GET", OUTPUTS + path, token=node.token("--role", role))
-        same((code, "up/site" in json.dumps(answer)), (200, has_records))
+    site.until_status(waiting=0, sent=1, skipped=3, dead=2, unroutable=3)
+    assert any('reads the missing key "site"' in it["error"] for it in site.dead_letters()), site.dead_letters()
+    site.until_status("down", skipped=0, dead=1, unroutable=1)
+    assert 'reads the missing key "site"' in site.preview("d1", "up/site", "[35]")["error"]
+    code, answer = node.rest("GET", OUTPUTS + "/out", token=node.token("--role", "viewer"))
+    same((code, "€" in json.dumps(answer, ensure_ascii=False)), (200, False))
     metrics = node.metrics()
     same(sorted(re.findall(r"^rookery_output_unroutable_records_total\S+ (\d+)$", metrics, re.MULTILINE)), ["1", "3"])
     assert "€" not in metrics + node.log.read_text()
+
+    # A retry delivers the records once the label exists, and skips those of a disabled device.
+    reader = site.connect(REGISTRY).subscribe("alerts/riga")
+    node.run("device", "add-labels", "pump-1", "--labels", "site=riga")
+    node.run("device", "disable", "pump-2")
+    node.run("output", "dead", "retry", "out")
+    reader.until_got(b"35", b"36")
+    site.until_status(waiting=0, dead=0, sent=2, skipped=4)
 
 
 def deleted_devices(stage):
@@ -157,8 +158,7 @@ def deleted_devices(stage):
     # Other expressions still get the empty name.
     reader.until_heard("presence/pump-2", b'[false,""]')
     site.until_status("presence", waiting=0, unroutable=0)
-    [record] = site.until_status(waiting=0, sent=0, unroutable=1)["unroutableRecords"]
-    same((record["deviceId"], record["missingKey"]), ("d2", "name"))
+    site.until_status(waiting=0, sent=0, dead=0, unroutable=1)
     same({topic for topic, _ in reader.heard()}, {"presence/pump-2"})
 
 
