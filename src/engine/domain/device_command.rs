@@ -179,6 +179,8 @@ pub enum CommandEnding {
     OutOfAttempts,
     /// The device never receives this call.
     NotSent(NotSentCause),
+    /// A quota had no room for the command, and its publisher's protocol could not say so.
+    OverQuota,
 }
 
 /// A device's reply to a command.
@@ -268,6 +270,9 @@ impl MailboxCommand {
                 self.attempts_max
             )),
             CommandEnding::NotSent(cause) => Some(format!("not sent: {cause}")),
+            CommandEnding::OverQuota => Some(
+                "not sent, because the device's mailbox or the quota of command bytes was full".to_owned(),
+            ),
             CommandEnding::Reply(_) | CommandEnding::ReplacedBy(_) => None,
         }
     }

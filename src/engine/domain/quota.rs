@@ -42,8 +42,9 @@ pub struct CatalogLimits {
     pub passwords_per_entity_max: u64,
     /// Stored permanent topics of one device, or of the registry's own topics; 1,000 by default.
     pub permanent_topics_per_entity_max: u64,
-    /// Retained messages that one device has published to custom topics; 10,000 by default.
-    pub retained_topics_per_device_max: u64,
+    /// Retained messages that one device has published to custom topics. `None` means the default, which depends on
+    /// the data format.
+    pub retained_topics_per_device_max: Option<u64>,
     /// Bytes of all stored messages, topics and bookkeeping included; 1 GiB by default.
     pub permanent_bytes_max: u64,
     /// API tokens; 1,000 by default.
@@ -59,6 +60,11 @@ pub struct CatalogLimits {
     /// How long an idempotency key is honoured, in seconds; 24 hours by default (U-P9).
     pub idempotency_retention_s: u64,
 }
+
+/// The default quota of a device's retained topics. One device can be a whole site.
+pub const RETAINED_TOPICS_DEFAULT: u64 = 100_000;
+/// The default before format 11, which stores this value as if no quota were set.
+pub const RETAINED_TOPICS_OLD_DEFAULT: u64 = 10_000;
 
 impl Default for CatalogLimits {
     fn default() -> Self {
@@ -78,7 +84,7 @@ impl Default for CatalogLimits {
             certificates_per_entity_max: 5,
             passwords_per_entity_max: 5,
             permanent_topics_per_entity_max: 1_000,
-            retained_topics_per_device_max: 10_000,
+            retained_topics_per_device_max: None,
             permanent_bytes_max: 1 << 30,
             tokens_max: 1_000,
             operations_per_resource_max: 1_000,
@@ -137,6 +143,18 @@ impl CatalogLimits {
         SETTINGS.iter().map(|setting| setting.key.to_owned()).collect()
     }
 
+    /// The quota of one device's retained topics. `is_raised` is `Gate::MORE_RETAINED_TOPICS`.
+    pub(super) fn retained_topics_max(&self, is_raised: bool) -> u64 {
+        let default = if is_raised { RETAINED_TOPICS_DEFAULT } else { RETAINED_TOPICS_OLD_DEFAULT };
+        self.retained_topics_per_device_max.unwrap_or(default)
+    }
+
+    /// These limits as the catalog stores them. Before the default is raised, it stores them as release 0.10.0 does.
+    pub(super) fn in_format(mut self, is_raised: bool) -> Self {
+        self.retained_topics_per_device_max.take_if(|max| !is_raised && *max == RETAINED_TOPICS_OLD_DEFAULT);
+        self
+    }
+
     /// Returns `wanted`, but with the current value of each configurable limit that `keys` does not name.
     #[must_use]
     pub fn merged(&self, mut wanted: Self, keys: &QuotaKeys) -> Self {
@@ -148,8 +166,12 @@ impl CatalogLimits {
 
     /// The configurable limits that differ, for messages: the key, the value here, and the value in `other`.
     pub fn differences(&self, other: &Self) -> Vec<(&'static str, String, String)> {
-        let text = |value: Option<u64>| value.map_or_else(|| "unlimited".to_owned(), |it| it.to_string());
-        let values = SETTINGS.iter().map(|it| (it.key, text((it.read)(self)), text((it.read)(other))));
+        let text = |setting: &QuotaSetting, limits| {
+            let default =
+                (setting.key == "retained_topics_per_device_max").then_some(RETAINED_TOPICS_DEFAULT);
+            (setting.read)(limits).or(default).map_or_else(|| "unlimited".to_owned(), |it| it.to_string())
+        };
+        let values = SETTINGS.iter().map(|it| (it.key, text(it, self), text(it, other)));
         values.filter(|(_, own, other)| own != other).collect()
     }
 }
@@ -157,6 +179,19 @@ impl CatalogLimits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A site behind one bridge could retain only 10,000 topics.
+    #[test]
+    fn only_an_unset_quota_of_retained_topics_is_raised() {
+        let quota = |stated, is_raised| {
+            let limits = CatalogLimits { retained_topics_per_device_max: stated, ..CatalogLimits::default() };
+            let stored = limits.in_format(is_raised);
+            (stored.retained_topics_per_device_max, stored.retained_topics_max(is_raised))
+        };
+        assert_eq!([quota(None, false), quota(Some(10_000), false)], [(None, 10_000); 2]);
+        assert_eq!([quota(None, true), quota(Some(10_000), true)], [(None, 100_000), (Some(10_000), 10_000)]);
+        assert_eq!(quota(Some(100_000), false), (Some(100_000), 100_000));
+    }
 
     /// Regression: a node reset the quotas that only other nodes had set.
     #[test]

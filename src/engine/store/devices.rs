@@ -72,7 +72,9 @@ impl CatalogHandle {
         on_done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
         match change.step {
-            MailboxStep::Send(_) => self.submit(&Command::ChangeMailbox(change), urgency, on_done),
+            MailboxStep::Send(_) | MailboxStep::OverQuota(_) => {
+                self.submit(&Command::ChangeMailbox(change), urgency, on_done)
+            }
             _ => self.submit_essential(&Command::ChangeMailbox(change), urgency, |result| {
                 on_done(result.map(drop))
             }),

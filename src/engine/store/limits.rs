@@ -15,7 +15,7 @@ use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
 use crate::domain::catalog::Command;
-use crate::domain::quota::{CatalogLimits, QuotaKeys};
+use crate::domain::quota::{CatalogLimits, QuotaKeys, RETAINED_TOPICS_OLD_DEFAULT};
 
 const LOG_TARGET: &str = "rookery::store::limits";
 
@@ -105,8 +105,17 @@ impl ConfiguredLimits {
                 tried.send_replace(true);
                 result
             };
-            if let Err(error) = until_stored(lease, "the configured limits of the catalog", attempt).await {
+            if let Err(error) =
+                until_stored(lease.clone(), "the configured limits of the catalog", attempt).await
+            {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot apply the configured catalog limits");
+            }
+            // The switch raises this one value to the new default, so write it again afterwards.
+            if limits.retained_topics_per_device_max == Some(RETAINED_TOPICS_OLD_DEFAULT) {
+                while catalog.until_supported(super::Feature::STATED_RETAINED_QUOTA).await.is_err() {}
+                if let Err(error) = until_stored(lease, "the quota of retained topics", attempt).await {
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot apply the quota of retained topics");
+                }
             }
         }));
         if is_soon {

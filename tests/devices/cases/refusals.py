@@ -35,6 +35,10 @@ def quota_disconnects_once(stage):
             same(backend.acknowledged_until_closed(), [])
     logged = f'message refused: publish to topic "{COMMANDS}"'
     until(lambda: logged in fleet.node.run("registry", "logs", "plant"), "the dropped command is logged")
+    # The acknowledged commands used to have no status.
+    fleet.restart()
+    failed = [it for it in fleet.commands() if it["status"] != "waiting"]
+    same([(it["status"], it["attempts"], "mailbox" in it["failureReason"]) for it in failed], [("failed", 0, True)] * 2)
 
 
 def new_messages_over_quota_are_never_acknowledged(stage):

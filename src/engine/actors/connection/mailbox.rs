@@ -22,7 +22,7 @@ use crate::domain::device_command::{CommandKind, MailboxUse, PAYLOAD_BYTES_MAX, 
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
-use crate::store::Urgency;
+use crate::store::{Feature, Urgency};
 
 impl LiveSession {
     /// Stores a publish as a command, or records it as a reply. `None` if the caller must publish the message normally.
@@ -106,10 +106,26 @@ impl LiveSession {
         self.note(shard, Activity::Publish);
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, 1, super::publish::storing_max(environment, packet));
-        let stored = self.when_stored(environment, (version(shard, slot), packet), route, pending);
+        let version = version(shard, slot);
+        let stored = self.when_stored(environment, (version, packet), route, pending);
+        let records_failure =
+            !version.has_properties() && environment.catalog.supports(Feature::FAILED_COMMANDS);
+        let failure =
+            change.over_quota().filter(|_| records_failure).map(|it| (environment.catalog.clone(), it));
         environment.catalog.change_mailbox_async(change, Urgency::Immediate, move |result| {
             drop(reservation);
-            handle.control(stored(result));
+            match (stored(result), failure) {
+                // This PUBACK has no reason code, so it waits until the command's status tells the truth.
+                (refused @ Control::Refused { .. }, Some((catalog, failure))) => {
+                    catalog.change_mailbox_async(failure, Urgency::Immediate, move |result| {
+                        handle.control(match result {
+                            Ok(()) => refused,
+                            Err(error) => Control::Stored { pending, result: Err(error.to_string()) },
+                        });
+                    });
+                }
+                (control, _) => handle.control(control),
+            }
         });
         Some(Flow::Continue)
     }

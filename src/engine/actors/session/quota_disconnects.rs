@@ -2,7 +2,7 @@
 //!
 //! Closing the connection is the only way to tell such a client that a message was refused, so a new message over a
 //! quota always closes it. Most libraries then retransmit the message, even in a clean session, and some do not set
-//! DUP. Only that retransmission is acknowledged, dropped and logged.
+//! DUP. Only that retransmission is acknowledged, dropped and logged. A command is also stored as failed.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};

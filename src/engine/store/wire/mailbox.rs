@@ -46,6 +46,7 @@ pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceComm
             _ => None,
         },
         is_out_of_attempts: command.ending.as_deref() == Some(&CommandEnding::OutOfAttempts),
+        is_over_quota: command.ending.as_deref() == Some(&CommandEnding::OverQuota),
         is_call: command.is_call(),
         keeps_long_reply: command.kind == CommandKind::LongReply,
         payload_bytes: command.original_payload_bytes,
@@ -87,6 +88,7 @@ pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc
             (Some(id), _) => Some(Box::new(CommandEnding::ReplacedBy(CommandId(id)))),
             (_, Some(code)) => Some(Box::new(CommandEnding::Rejected(reason_from_wire(code)?))),
             _ if command.is_out_of_attempts => Some(Box::new(CommandEnding::OutOfAttempts)),
+            _ if command.is_over_quota => Some(Box::new(CommandEnding::OverQuota)),
             _ if !command.not_sent.is_empty() => Some(Box::new(CommandEnding::NotSent(required(
                 NotSentCause::parse(&command.not_sent),
                 "cause",
@@ -105,6 +107,7 @@ pub(super) fn mailbox_change_to_wire(change: &MailboxChange) -> pb::MailboxChang
         at: change.at.nanoseconds,
         step: Some(match &change.step {
             MailboxStep::Send(command) => Step::Send(device_command_to_wire(command)),
+            MailboxStep::OverQuota(command) => Step::OverQuota(device_command_to_wire(command)),
             MailboxStep::Cancel => Step::Cancel(true),
             MailboxStep::Written(by) => Step::Written(id_to_wire(*by)),
             MailboxStep::Skipped(by) => Step::Skipped(id_to_wire(*by)),
@@ -125,10 +128,13 @@ pub(super) fn mailbox_change_from_wire(change: pb::MailboxChange) -> Result<Mail
         id: CommandId(change.command_id),
         at: time(change.at),
         step: match required(change.step, "step of a command")? {
-            Step::Send(command) if command.done_at.is_some() || command.carrier.is_some() => {
+            Step::Send(command) | Step::OverQuota(command)
+                if command.done_at.is_some() || command.carrier.is_some() =>
+            {
                 return Err(WireError::Malformed { field: "new command" });
             }
             Step::Send(command) => MailboxStep::Send(device_command_from_wire(command)?),
+            Step::OverQuota(command) => MailboxStep::OverQuota(device_command_from_wire(command)?),
             Step::Cancel(_) => MailboxStep::Cancel,
             Step::Written(by) => MailboxStep::Written(id_from_wire(Some(by))?),
             Step::Skipped(by) => MailboxStep::Skipped(id_from_wire(Some(by))?),

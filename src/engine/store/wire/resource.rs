@@ -524,10 +524,7 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
         idempotency_keys_max: limits.idempotency_keys_max,
         idempotency_retention_s: limits.idempotency_retention_s,
         clients_per_broker_max: limits.clients_per_broker_max,
-        retained_topics_per_device_max: unless(
-            limits.retained_topics_per_device_max,
-            usual.retained_topics_per_device_max,
-        ),
+        retained_topics_per_device_max: limits.retained_topics_per_device_max,
         sessions_per_device_max: unless(limits.sessions_per_device_max, usual.sessions_per_device_max),
         sessions_per_login_max: unless(limits.sessions_per_login_max, usual.sessions_per_login_max),
         outputs_per_space_max: unless(limits.outputs_per_space_max, usual.outputs_per_space_max),
@@ -542,9 +539,7 @@ pub(super) fn limits_to_wire(limits: &CatalogLimits) -> pb::Limits {
 pub(super) fn limits_from_wire(limits: pb::Limits) -> CatalogLimits {
     let usual = CatalogLimits::default();
     CatalogLimits {
-        retained_topics_per_device_max: limits
-            .retained_topics_per_device_max
-            .unwrap_or(usual.retained_topics_per_device_max),
+        retained_topics_per_device_max: limits.retained_topics_per_device_max,
         sessions_per_device_max: limits.sessions_per_device_max.unwrap_or(usual.sessions_per_device_max),
         sessions_per_login_max: limits.sessions_per_login_max.unwrap_or(usual.sessions_per_login_max),
         outputs_per_space_max: limits.outputs_per_space_max.unwrap_or(usual.outputs_per_space_max),

@@ -95,6 +95,7 @@ impl Messages {
         space: &SpaceId,
         message: &StoredMessage,
         limits: &CatalogLimits,
+        retained_topics_max: u64,
         limits_only_growth: bool,
     ) -> Result<u64, Rejection> {
         let old = self.by_space.get(space).and_then(|topics| topics.summary(&message.topic));
@@ -106,9 +107,7 @@ impl Messages {
                 Holder::Entity(_) => {
                     (Limit::PermanentTopicsPerEntity, limits.permanent_topics_per_entity_max)
                 }
-                Holder::Publisher(_) => {
-                    (Limit::RetainedTopicsPerDevice, limits.retained_topics_per_device_max)
-                }
+                Holder::Publisher(_) => (Limit::RetainedTopicsPerDevice, retained_topics_max),
             };
             if self
                 .counts

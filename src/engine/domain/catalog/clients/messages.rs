@@ -187,6 +187,7 @@ impl Catalog {
                 &space,
                 &message,
                 &self.limits,
+                self.limits.retained_topics_max(self.has(Gate::MORE_RETAINED_TOPICS)),
                 self.has(Gate::STORED_LIMITS_ON_GROWTH),
             )?;
             match self.check_share(&space, SharedResource::StoredBytes, growth) {

@@ -98,6 +98,7 @@ impl Catalog {
                 };
                 accepted.map(Outcome::Command)
             }
+            MailboxStep::OverQuota(command) => self.store_over_quota(&device, command, events),
             MailboxStep::Cancel => {
                 let status = self.require_command(&device, id)?.status;
                 let cancel = |command: &mut MailboxCommand| command.finish(CommandStatus::Canceled, Some(at));
@@ -140,6 +141,27 @@ impl Catalog {
         self.store_command(&owner, command, events);
         self.hand_over(device, Some(at), events);
         self.require_command(device, id).cloned()
+    }
+
+    /// Stores a command as failed. It replaces nothing, and no output or live view gets a copy.
+    fn store_over_quota(
+        &mut self,
+        device: &DeviceId,
+        mut command: Arc<MailboxCommand>,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        self.existing_device(device)?;
+        let (id, at) = (command.id, command.created_at);
+        if self.mailboxes.get(device, id).is_none() {
+            Arc::make_mut(&mut command).order_index = self.stamp.index;
+            self.put_command(device, &command);
+            let fail = |it: &mut MailboxCommand| {
+                it.ending = Some(Box::new(CommandEnding::OverQuota));
+                it.finish(CommandStatus::Failed, Some(at));
+            };
+            self.change_command(device, id, fail, events);
+        }
+        Ok(Outcome::Done)
     }
 
     /// Replaces the device's commands that have the key of `new`, which need not be in the mailbox.

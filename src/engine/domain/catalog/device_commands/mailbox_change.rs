@@ -17,11 +17,13 @@ pub struct MailboxChange {
     pub step: MailboxStep,
 }
 
-/// A transition of a command. All except `Send` and `Cancel` are reports, which are ignored if they arrive too late.
+/// A transition of a command. All except the first three are reports, which are ignored if they arrive too late.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MailboxStep {
     /// Accepts the command, unless the device already has a command with this ID.
     Send(Arc<MailboxCommand>),
+    /// Stores a command that a quota has rejected as failed. From format 11 on.
+    OverQuota(Arc<MailboxCommand>),
     Cancel,
     /// This connection has written the command with QoS 0.
     Written(SessionId),
@@ -39,5 +41,12 @@ impl MailboxChange {
     /// Accepts a command.
     pub fn send(device: DeviceId, command: MailboxCommand) -> Self {
         Self { device, id: command.id, at: command.created_at, step: MailboxStep::Send(Arc::new(command)) }
+    }
+
+    /// The change that records this command as failed; `None` unless this change sends a command.
+    pub fn over_quota(&self) -> Option<Self> {
+        let MailboxStep::Send(command) = &self.step else { return None };
+        let step = MailboxStep::OverQuota(Arc::clone(command));
+        Some(Self { device: self.device.clone(), id: self.id, at: self.at, step })
     }
 }

@@ -41,7 +41,7 @@ impl Catalog {
         // A few commands that the device never acknowledges do not make it slow.
         let overdue = sent.clone().filter(|at| at.plus_seconds(BACKLOG_MAX_S) <= now).count();
         let consumed = commands.iter().filter_map(|command| match command.status {
-            CommandStatus::Sent | CommandStatus::Failed => {
+            CommandStatus::Sent | CommandStatus::Failed if command.attempts > 0 => {
                 command.done_at.filter(|at| *at < command.expires_at)
             }
             _ => command.delivered_at,

@@ -187,7 +187,7 @@ fn deleting_a_device_removes_its_retained_messages_unless_replaced() {
 #[test]
 fn the_topics_of_a_device_are_limited_and_those_of_a_broker_are_not() {
     let mut fixture = Fixture::new();
-    let limits = CatalogLimits { retained_topics_per_device_max: 2, ..CatalogLimits::default() };
+    let limits = CatalogLimits { retained_topics_per_device_max: Some(2), ..CatalogLimits::default() };
     fixture.apply(Command::SetLimits(limits)).expect("allowed");
     fixture.set_rules(vec![rule("#", "#")]);
     for (publisher, topic) in [("d1", "a"), ("d1", "b"), ("d2", "c")] {
