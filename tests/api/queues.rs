@@ -52,7 +52,7 @@ pub async fn attempts(api: &Api, id: &str) -> [Code; 3] {
     [
         code(queues.peek(admin::PeekQueueRequest { session_id: session_id.clone(), limit: 0 }).await),
         code(queues.purge(admin::PurgeQueueRequest { session_id: session_id.clone() }).await),
-        code(sessions.delete(admin::DeleteSessionRequest { session_id }).await),
+        code(sessions.delete(admin::DeleteSessionRequest { session_id, discard: false }).await),
     ]
 }
 

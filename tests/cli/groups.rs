@@ -74,6 +74,14 @@ fn what_waits_for_a_group_in_all_partitions_is_shown_as_one_queue() {
             );
         }
 
+        // Deleting the last member discarded the backlog without a word.
+        let member = id(&json(&node, &["group", "show", &group])["members"][0]["session"]);
+        let refusal = failed(&call(&node, &["session", "delete", &member, "--yes"]));
+        assert!(
+            refusal.contains(&format!("{DEVICES} queued messages")) && refusal.contains("--discard"),
+            "{refusal}"
+        );
+
         assert_eq!(json(&node, &["queue", "purge", &group]), json!({ "purged": DEVICES }));
         let shown = json(&node, &["group", "show", &group]);
         assert_eq!(shown["group"]["queue"]["messages"], 0);

@@ -48,6 +48,14 @@ impl SessionApi {
         connections_in(ask(&*self.backend.operators, connection?.node.into(), question).await.ok()?)?.pop()
     }
 
+    /// Counts the messages of the shared subscriptions that would end with a session. `None` if a partition does not
+    /// respond.
+    async fn shared_messages(&self, catalog: &Catalog, member: SessionId) -> Option<u64> {
+        let groups = catalog.shared_subscriptions_ending_with(member);
+        let reports = QueueReports::of(&self.backend.queues, catalog, groups.into_iter()).await;
+        reports.silent_partitions.is_empty().then(|| reports.found.values().map(|it| it.messages).sum())
+    }
+
     /// Merges the busiest connections of all nodes.
     async fn busiest(
         &self,
@@ -183,7 +191,8 @@ impl SessionService for SessionApi {
         let (_, request) = accept(request)?;
         let catalog = self.backend.catalog.view();
         let session = find(&catalog, &request.session_id)?;
-        let (metered, queues, reports) = tokio::join!(
+        let (shared_messages, metered, queues, reports) = tokio::join!(
+            self.shared_messages(&catalog, session.subscriber.id),
             self.traffic(session.connection.map(|it| it.id)),
             self.outbox(session.connection.map(|it| it.id)),
             QueueReports::of(&self.backend.queues, &catalog, std::iter::once(session.subscriber.id))
@@ -206,6 +215,7 @@ impl SessionService for SessionApi {
             keep_alive_s: metered.map(|it| it.keep_alive_s),
             last_will: session.last_will(),
             queues,
+            shared_messages,
         }))
     }
 
@@ -232,7 +242,22 @@ impl SessionService for SessionApi {
         request: Request<pb::DeleteSessionRequest>,
     ) -> Result<Response<pb::DeleteSessionResponse>, Status> {
         let (_, request) = accept(request)?;
-        let session = queue_of(&self.backend.catalog.view(), &request.session_id)?.session();
+        let catalog = self.backend.catalog.view();
+        let session = queue_of(&catalog, &request.session_id)?.session();
+        let at_risk = if request.discard { Some(0) } else { self.shared_messages(&catalog, session).await };
+        if at_risk != Some(0) {
+            let count = match at_risk {
+                Some(1) => "1 queued message".to_owned(),
+                Some(count) => format!("{count} queued messages"),
+                None => {
+                    "an unknown number of queued messages, because a partition does not respond".to_owned()
+                }
+            };
+            return Err(Status::failed_precondition(format!(
+                "session {session} is the last member of a shared subscription with {count}; start another member \
+                 first, or pass --discard (in the API, `discard`) to delete the messages too"
+            )));
+        }
         self.backend.catalog.delete_session(session).await.map_err(ApiError::from)?;
         Ok(Response::new(pb::DeleteSessionResponse {}))
     }

@@ -242,6 +242,9 @@ pub enum SessionCommand {
         /// Session IDs from `session list` or `queue list`
         #[arg(required = true)]
         ids: Vec<String>,
+        /// Also delete the queued messages of shared subscriptions that lose their last member
+        #[arg(long)]
+        discard: bool,
         #[command(flatten)]
         confirmed: Confirmed,
     },

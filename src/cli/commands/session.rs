@@ -116,7 +116,7 @@ impl CommandContext {
                 }
                 print_object(self.format, &Value::Object(Vec::new()))
             }
-            SessionCommand::Delete { ids, confirmed } => {
+            SessionCommand::Delete { ids, discard, confirmed } => {
                 let mut targets = Vec::new();
                 for id in ids {
                     targets.push(self.affected_session(id).await?);
@@ -125,7 +125,9 @@ impl CommandContext {
                 let question = format!("Permanently delete {}, and all queued messages?", targets.join("; "));
                 self.confirm(*confirmed, &question).await?;
                 for (id, target) in ids.iter().zip(targets) {
-                    self.client.call(SESSIONS, "Delete", json!({ "session_id": id })).await?;
+                    self.client
+                        .call(SESSIONS, "Delete", json!({ "session_id": id, "discard": discard }))
+                        .await?;
                     remark(&format!("deleted {target}"));
                 }
                 print_object(self.format, &Value::Object(Vec::new()))

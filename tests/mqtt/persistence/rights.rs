@@ -125,7 +125,8 @@ fn a_kick_ends_the_connection_and_deleting_the_session_ends_both() {
         let mut client = resume(&fixture, Role::B, &connect).await;
         expect_texts(&mut client, ["missed"]).await;
 
-        let deleted = fixture.api.session_service().delete(DeleteSessionRequest { session_id }).await;
+        let deleted =
+            fixture.api.session_service().delete(DeleteSessionRequest { session_id, discard: false }).await;
         deleted.expect("the session is deleted");
         client.expect_closed().await;
         assert!(!fixture.connect_with(Role::B, &connect).await.session_present());

@@ -80,6 +80,13 @@ impl Catalog {
         (0..count).map(|partition| QueueAddress { partition, queue: QueueId::of(id) }).collect()
     }
 
+    /// The shared subscriptions whose only member is this session.
+    pub fn shared_subscriptions_ending_with(&self, member: SessionId) -> Vec<SessionId> {
+        let Some(session) = self.session(member) else { return Vec::new() };
+        let groups = session.subscriptions.shared().filter_map(|it| self.groups.find(&session.principal, it));
+        groups.filter(|it| it.members == [member]).map(|it| it.session.id).collect()
+    }
+
     /// The persistent session or shared subscription that owns a queue.
     pub fn queue_owner(&self, address: QueueAddress) -> Option<SessionRow<'_>> {
         self.session_row(address.session())
