@@ -74,11 +74,9 @@ impl Drop for Mosquitto {
     }
 }
 
-/// The bridge was disconnected for reporting its state; without that it heard its own messages, and lost RETAIN.
-#[test]
-fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
-    let site = Site::new();
-    let passwords = apply(&site, BRIDGE);
+/// Applies the recipe's fleet file. Returns the site's `mosquitto.conf`, and the centre's password.
+fn edge_recipe(site: &Site) -> (String, String) {
+    let passwords = apply(site, BRIDGE);
     let bridge = block(BRIDGE, "text")
         .replace("rookery.example.com:8883", &format!("localhost:{}", site.node.address("mqtts").port()))
         .replace(
@@ -86,16 +84,28 @@ fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
             site.node.ca_path().to_str().expect("the path is text"),
         )
         .replace("PASSWORD", &passwords["site-1"]);
+    (bridge, passwords["centre"].clone())
+}
+
+async fn centre(site: &Site, password: &str, filter: &str) -> Client {
+    let mut client = Client::connected_tcp(&site.node, &Connect::new("").login("centre", password)).await;
+    assert_eq!(client.subscribe_one(&format!("sites/site-1/{filter}")).await, 1);
+    client
+}
+
+/// The bridge was disconnected for reporting its state; without that it heard its own messages, and lost RETAIN.
+#[test]
+fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
+    let site = Site::new();
+    let (bridge, password) = edge_recipe(&site);
+    // One tree goes both ways, so that an echo would show.
+    site.must("registry rule add sites --publish sites/{name}/lamp/# --subscribe sites/{name}/lamp/#");
+    let bridge = format!("{bridge}topic lamp/# both 1 \"\" sites/site-1/\n");
     let versions = ["", "bridge_protocol_version mqttv31\n", "bridge_protocol_version mqttv50\n"];
     for (number, version) in versions.into_iter().enumerate() {
         run(async {
-            let centre = async |filter| {
-                let connect = Connect::new("").login("centre", &passwords["centre"]);
-                let mut client = Client::connected_tcp(&site.node, &connect).await;
-                assert_eq!(client.subscribe_one(filter).await, 1);
-                client
-            };
-            let mut office = centre("sites/site-1/lamp/toggle").await;
+            let centre = async |filter| centre(&site, &password, filter).await;
+            let mut office = centre("lamp/toggle").await;
             retain(&mut office, "sites/site-1/lamp/mode", b"old").await;
             // With the identifier of the bridge before, it would also get what was queued for that one.
             let settings = format!("{bridge}{version}remote_clientid bridge-{number}\n");
@@ -103,7 +113,7 @@ fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
             let mut lamp = mosquitto.subscriber("lamp", "lamp/#").await;
             assert_eq!(lamp.receive().await.text(), "old", "{version}");
 
-            retain(&mut lamp, "meter", format!("5 kWh {version}").as_bytes()).await;
+            retain(&mut lamp, "data/meter", format!("5 kWh {version}").as_bytes()).await;
             lamp.publish("lamp/toggle", b"toggle").await;
             assert_eq!(office.receive().await.text(), "toggle", "{version}");
             retain(&mut office, "sites/site-1/lamp/mode", b"new").await;
@@ -116,12 +126,49 @@ fn a_mosquitto_bridge_carries_both_ways_without_echo_and_with_retain() {
 
             let kept = mosquitto.subscriber("late", "lamp/mode").await.receive().await;
             assert_eq!((kept.text().as_str(), kept.retain), ("new", true), "{version}");
-            let mut late = centre("sites/site-1/meter").await;
+            let mut late = centre("data/meter").await;
             while late.receive().await.text() != format!("5 kWh {version}") {}
-            assert!(centre("sites/site-1/meter").await.receive().await.retain, "{version}");
+            assert!(centre("data/meter").await.receive().await.retain, "{version}");
         });
     }
     assert_eq!(ops::metric(&site.node, "rookery_publishes_refused_total"), Some(0.0));
+}
+
+/// After an outage, the site's retained values went back to older ones, and Mosquitto had queued only 1,000 messages.
+/// Each retained topic above the quota closed the connection.
+#[test]
+fn the_edge_recipe_survives_an_outage_and_a_site_over_its_quota() {
+    const TAGS: usize = 1_100;
+    let site = Site::with(&[("ROOKERY_QUOTAS__RETAINED_TOPICS_PER_DEVICE_MAX", "1050")]);
+    let (bridge, password) = edge_recipe(&site);
+    run(async {
+        let mosquitto = Mosquitto::start(&site, &format!("{bridge}restart_timeout 1\n")).await;
+        let mut plc = mosquitto.subscriber("plc", "commands/#").await;
+        let mut office = centre(&site, &password, "data/valve").await;
+        retain(&mut plc, "data/valve", b"open").await;
+        assert_eq!(office.receive().await.text(), "open");
+        office.publish("sites/site-1/commands/a", b"first").await;
+        assert_eq!(plc.receive().await.text(), "first");
+
+        site.must("device disable site-1");
+        retain(&mut plc, "data/valve", b"closed").await;
+        for tag in 0..TAGS {
+            retain(&mut plc, &format!("data/tags/{tag}"), b"0").await;
+        }
+        plc.publish("data/alarm", b"during the outage").await;
+        office.publish("sites/site-1/commands/a", b"second").await;
+        let mut alarms = centre(&site, &password, "data/alarm").await;
+        site.must("device enable site-1");
+
+        assert_eq!(alarms.receive().await.text(), "during the outage");
+        assert_eq!(plc.receive().await.text(), "second");
+        plc.publish("data/alarm", b"afterwards").await;
+        assert_eq!(alarms.receive().await.text(), "afterwards");
+        assert_eq!(mosquitto.subscriber("display", "data/valve").await.receive().await.text(), "closed");
+        assert_eq!(centre(&site, &password, "data/valve").await.receive().await.text(), "closed");
+    });
+    let warnings = site.json(&["status", "--warnings"]).to_string();
+    assert!(warnings.contains("publish_over_quota") && !warnings.contains("messages_dropped"), "{warnings}");
 }
 
 #[test]

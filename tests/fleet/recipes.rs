@@ -1,12 +1,13 @@
 //! The fleet files of the integration guides, tested with the topics that each system uses.
 
 use rookery_harness::client::{Client, Outcome};
+use rookery_harness::ops;
 use rookery_harness::packet::Connect;
-use rookery_harness::runtime::run;
+use rookery_harness::runtime::{run, until};
 use rookery_harness::tls::TlsOptions;
 
 use crate::Site;
-use crate::gateways::apply;
+use crate::gateways::{apply, block};
 
 /// A message route: publisher, topic, subscriber and filter.
 type Way = (&'static str, &'static str, &'static str, &'static str);
@@ -87,10 +88,10 @@ const RECIPES: [Recipe; 5] = [
         page: include_str!("../../docs/integrations/mosquitto-bridge.md"),
         heading: "# Mosquitto at the edge",
         ways: &[
-            ("site-1", "sites/site-1/meter", "centre", "sites/+/meter"),
-            ("centre", "sites/site-2/lamp", "site-2", "sites/site-2/#"),
+            ("site-1", "sites/site-1/data/meter", "centre", "sites/+/data/meter"),
+            ("centre", "sites/site-2/commands/lamp", "site-2", "sites/site-2/commands/#"),
         ],
-        refused: &[("site-1", "sites/site-2/lamp")],
+        refused: &[("site-1", "sites/site-2/data/meter"), ("site-1", "sites/site-1/commands/lamp")],
     },
     Recipe {
         page: include_str!("../../docs/mqtt/shared-subscriptions.md"),
@@ -122,8 +123,12 @@ fn each_recipe_connects_its_systems() {
             }
             for (login, topic) in refused {
                 let outcome = client(login, 200).await.try_publish(topic, b"x").await;
-                assert_eq!(outcome, Outcome::Closed, "{heading}: {login} must not publish to {topic}");
+                let drops = block(section, "yaml").contains("refused_publish: drop");
+                let expected = if drops { Outcome::Acknowledged } else { Outcome::Closed };
+                assert_eq!(outcome, expected, "{heading}: {login} must not publish to {topic}");
             }
+            let count = || ops::metric(&site.node, "rookery_publishes_refused_total");
+            until("each was rejected", || count() == Some(refused.len() as f64)).await;
         });
     }
 }

@@ -77,7 +77,7 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
         if catalog.folder_of_id(principal.id()).is_none_or(|current| current.as_str() != folder.as_str()) {
             continue;
         }
-        let (what, why) = match *kind {
+        let (warning, what, why) = match *kind {
             IncidentKind::SubscriptionRejected { connection, reason } => {
                 if let Some(affected) = still_unsubscribed(catalog, &incident, connection) {
                     let reason = if system_topics::are_requested(topic) {
@@ -104,15 +104,17 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
             }
             IncidentKind::PublishOverQuota { limit } => {
                 let why = limit.and_then(Refusal::limit).map(|it| it.cause.problem);
-                (format!("a publish to {topic:?} exceeded a quota"), why)
+                (&WarningKind::PUBLISH_OVER_QUOTA, format!("a publish to {topic:?} exceeded a quota"), why)
             }
-            IncidentKind::SlowSubscriber(limit) => {
-                ("disconnected as a slow subscriber".to_owned(), Some(limit.explanation()))
-            }
+            IncidentKind::SlowSubscriber(limit) => (
+                &WarningKind::MESSAGES_DROPPED,
+                "disconnected as a slow subscriber".to_owned(),
+                Some(limit.explanation()),
+            ),
         };
         let why = why.map(|it| format!(": {it}")).unwrap_or_default();
         let detail = format!("{what} {} ago{why}", duration(age_s(*at)));
-        warnings.add(&WarningKind::MESSAGES_DROPPED, Affected::Entity(principal), 1, &detail);
+        warnings.add(warning, Affected::Entity(principal), 1, &detail);
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::SILENCE_UNCHECKED,
     &WarningKind::SESSION_STALLED,
     &WarningKind::MESSAGES_DROPPED,
+    &WarningKind::PUBLISH_OVER_QUOTA,
     &WarningKind::SESSION_LIMIT,
     &WarningKind::MAILBOX_FULL,
     &WarningKind::SUBSCRIPTION_REJECTED,
@@ -303,11 +304,24 @@ impl WarningKind {
         code: "messages_dropped",
         english: [
             "Dropped messages",
-            "Reconnect or speed up the subscriber, raise the queue limit or quota, or delete an abandoned session.",
+            "Reconnect or speed up the subscriber, raise the queue limit, or delete an abandoned session.",
         ],
         russian: [
             "Отброшенные сообщения",
-            "Подключите или ускорьте подписчика, увеличьте лимит очереди или квоту либо удалите заброшенную сессию.",
+            "Подключите или ускорьте подписчика, увеличьте лимит очереди либо удалите заброшенную сессию.",
+        ],
+    };
+
+    /// A publish was recently rejected at a quota or limit.
+    pub const PUBLISH_OVER_QUOTA: Self = Self {
+        code: "publish_over_quota",
+        english: [
+            "Publishers over a quota",
+            "Raise the quota, or free space; see `rookery usage`. `rookery device why` explains one device's case.",
+        ],
+        russian: [
+            "Издатели превысили квоту",
+            "Увеличьте квоту или освободите место; см. `rookery usage`. Подробности покажет `rookery device why`.",
         ],
     };
 

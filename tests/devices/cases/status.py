@@ -64,7 +64,7 @@ def quotas(stage):
     same(fleet.caller(grants=[{"folderId": "default", "role": "ADMIN"}]).get("warnings")["warnings"], [])
     device = fleet.connect(version=5)
     same([device.verdict_on({}, f"$me/device/state/{part}") >= 0x80 for part in "ab"], [False, True])
-    assert "state/b" in until_affected(fleet, "messages_dropped", "d1")[0]["detail"]
+    assert "state/b" in until_affected(fleet, "publish_over_quota", "d1")[0]["detail"]
     fleet.delete("d1")
     same(fleet.api.get("warnings")["warnings"], [])
 
