@@ -15,12 +15,14 @@ pub struct RegistrySettings {
     pub strict_topics: Option<bool>,
     /// In its canonical text.
     pub silent_after: Option<String>,
+    pub sessions_per_device: Option<u32>,
 }
 
 /// The value of a setting in the output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShownValue {
     Flag(bool),
+    Number(u32),
     /// In fleet file syntax.
     Text(String),
 }
@@ -35,6 +37,7 @@ impl RegistrySettings {
             private_monitoring,
             strict_topics,
             silent_after,
+            sessions_per_device,
         } = self;
         let flag = |value: Option<bool>| value.map(ShownValue::Flag);
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
@@ -47,6 +50,10 @@ impl RegistrySettings {
             (
                 SpaceSetting::SilentAfter,
                 silent_after.clone().filter(|text| text != NEVER).map(ShownValue::Text),
+            ),
+            (
+                SpaceSetting::SessionsPerDevice,
+                sessions_per_device.filter(|max| *max > 0).map(ShownValue::Number),
             ),
         ];
         rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()
@@ -62,6 +69,7 @@ impl From<&pb::Settings> for RegistrySettings {
             private_monitoring: settings.private_monitoring,
             strict_topics: settings.strict_topics,
             silent_after: settings.silent_after.clone(),
+            sessions_per_device: settings.sessions_per_device,
         }
     }
 }
@@ -75,6 +83,7 @@ impl From<&pb::Registry> for RegistrySettings {
             private_monitoring: registry.private_monitoring,
             strict_topics: registry.strict_topics,
             silent_after: registry.silent_after.clone(),
+            sessions_per_device: registry.sessions_per_device,
         }
     }
 }

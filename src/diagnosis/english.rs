@@ -202,7 +202,7 @@ pub(super) fn displaced_session(client_id: &str, at: Timestamp) -> Words {
             time(at),
             short(client_id)
         ),
-        "Use the same client ID for every connection, or raise quotas.sessions_per_device_max.",
+        "Use the same client ID for every connection, or raise the registry's sessions_per_device.",
     )
 }
 

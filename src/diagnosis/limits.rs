@@ -11,7 +11,8 @@ pub(super) fn in_russian(refusal: Refusal) -> Option<(&'static str, &'static str
         Refusal::DeviceSessionLimit => (
             "все сессии, которые допускает quotas.sessions_per_device_max, уже подключены",
             "Увеличьте quotas.sessions_per_device_max на всех узлах, закройте лишние соединения или дайте каждому \
-             клиенту своё имя для входа. У устройства считаются постоянные сессии, у пользователя все соединения.",
+             клиенту своё имя для входа. У устройства считаются постоянные сессии, у пользователя все соединения. \
+             Для устройств эту квоту заменяет sessions_per_device реестра.",
         ),
         Refusal::BackendSessionLimit => (
             "все постоянные сессии, которые допускает quotas.sessions_per_login_max, уже подключены",

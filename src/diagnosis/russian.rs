@@ -164,7 +164,7 @@ pub(super) fn displaced_session(client_id: &str, at: Timestamp) -> Words {
             short(client_id),
             Moment::new(at).at
         ),
-        "Подключайтесь всегда с одним client ID или увеличьте quotas.sessions_per_device_max.",
+        "Подключайтесь всегда с одним client ID или увеличьте sessions_per_device реестра.",
     )
 }
 

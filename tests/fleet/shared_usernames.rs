@@ -37,3 +37,29 @@ fn status_warns_if_the_session_limit_discards_messages() {
         until("the warning appears", || warnings().contains(detail)).await;
     });
 }
+
+/// Twelve valves shared an imported username, and the quota of ten deleted the queues of the oldest.
+#[test]
+fn a_registry_can_allow_more_sessions_per_device() {
+    let quotas =
+        [("ROOKERY_QUOTAS__SESSIONS_PER_DEVICE_MAX", "1"), ("ROOKERY_QUOTAS__SESSIONS_PER_LOGIN_MAX", "3")];
+    let site = Site::with(&quotas);
+    site.must("registry create plant --id plant --sessions-per-device 100");
+    site.must(&format!("device create valves --id valves --registry-id plant --password {PASSWORD}"));
+    assert_eq!(site.json(&["registry", "get", "plant"])["sessions_per_device"], 100);
+    let exported = site.must("export");
+    assert!(exported.contains("sessions_per_device: 100"), "{exported}");
+    let file = site.write("plant.yaml", "registries: [{id: plant, sessions_per_device: many}]");
+    assert!(site.run(&["apply", "-f", &file]).2.contains("must be a number of sessions"));
+    run(async {
+        let offline = || site.json(&["session", "list", "--offline"]).as_array().map_or(0, Vec::len);
+        for number in 1..=4 {
+            let connect =
+                Connect::new(&format!("valve-{number}")).login("valves", PASSWORD).clean_session(false);
+            Client::connected_tcp(&site.node, &connect).await.disconnect().await;
+            until("the quota per username caps the setting", || offline() == number.min(3)).await;
+        }
+        let logged = || site.must("device logs valves").contains("the registry's sessions_per_device");
+        until("the log names the setting", logged).await;
+    });
+}

@@ -3605,6 +3605,10 @@ pub struct SessionDetails {
     /// Absent if the session is offline, or has no last will.
     #[prost(message, optional, tag = "5")]
     pub last_will: ::core::option::Option<LastWill>,
+    /// The messages that are queued for shared subscriptions whose only member is this session. Deleting the session
+    /// discards them. Absent if a partition did not respond.
+    #[prost(uint64, optional, tag = "350")]
+    pub shared_messages: ::core::option::Option<u64>,
 }
 impl ::prost::Name for SessionDetails {
     const NAME: &'static str = "SessionDetails";
@@ -3702,6 +3706,10 @@ impl ::prost::Name for KickSessionResponse {
 pub struct DeleteSessionRequest {
     #[prost(string, tag = "1")]
     pub session_id: ::prost::alloc::string::String,
+    /// Also discard the messages of shared subscriptions whose only member is this session. Without it, the call fails
+    /// with FAILED_PRECONDITION unless `SessionDetails.shared_messages` is 0.
+    #[prost(bool, tag = "350")]
+    pub discard: bool,
 }
 impl ::prost::Name for DeleteSessionRequest {
     const NAME: &'static str = "DeleteSessionRequest";

@@ -3038,7 +3038,7 @@ pub struct Twin {
     #[prost(string, optional, tag = "120")]
     pub state_error: ::core::option::Option<::prost::alloc::string::String>,
     /// Only in the response to an update: the unfinished rollouts in which the device is pending, and which will give one
-    /// of the updated keys another value.
+    /// of the updated keys another value. Empty from data format 11 on, because these rollouts then skip the device.
     #[prost(string, repeated, tag = "230")]
     pub overwritten_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only in the response to an update: true if the config was already as requested, so that nothing was published.

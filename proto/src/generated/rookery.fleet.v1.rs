@@ -554,6 +554,11 @@ pub struct Settings {
     /// default is `never`. Responses have the entries in a canonical order.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// Registries only. How many persistent sessions the clients with one device's username may have, up to
+    /// `quotas.sessions_per_login_max`. The default is 0, which means `quotas.sessions_per_device_max`. Does not apply to
+    /// applications. Needs data format 11.
+    #[prost(uint32, optional, tag = "350")]
+    pub sessions_per_device: ::core::option::Option<u32>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -1183,6 +1188,9 @@ pub struct Registry {
     /// As in `Settings`. An export omits it while it is `never`.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `Settings`. An export omits it while it is 0.
+    #[prost(uint32, optional, tag = "350")]
+    pub sessions_per_device: ::core::option::Option<u32>,
     /// The complete list of topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,

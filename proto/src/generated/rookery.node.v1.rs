@@ -688,7 +688,7 @@ impl ::prost::Name for Backlog {
 /// Requests the status of all outputs on the node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskOutputs {
-    /// The ID of the output whose report includes `ignored_names` and `unroutable_records`.
+    /// The ID of the output whose report includes `ignored_names`.
     #[prost(fixed64, optional, tag = "1")]
     pub ignored_names_of: ::core::option::Option<u64>,
 }
@@ -740,10 +740,6 @@ pub mod output_reports {
         >,
         #[prost(uint64, tag = "270")]
         pub unroutable: u64,
-        #[prost(message, repeated, tag = "271")]
-        pub unroutable_records: ::prost::alloc::vec::Vec<
-            super::super::super::outputs::v1::UnroutableRecord,
-        >,
         /// How full the backlog is, in millionths. 0 for an output with a size limit.
         #[prost(uint32, tag = "340")]
         pub fill_ppm: u32,

@@ -546,14 +546,10 @@ pub struct OutputStatus {
     /// Risky or ineffective settings, each as `SETTING: WARNING`.
     #[prost(string, repeated, tag = "22")]
     pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Records of the target `republish` whose topic read a missing key. A message without any other record also counts
-    /// as `skipped`. Counted since each node started.
+    /// Records of the target `republish` whose topic read a missing key. They become dead letters, unless their device is
+    /// deleted or disabled. Counted since each node started.
     #[prost(uint64, tag = "270")]
     pub unroutable: u64,
-    /// The last 10 distinct devices and keys of those records, newest first. Like `ignored_names`, they require the READER
-    /// role, and `List` omits them.
-    #[prost(message, repeated, tag = "271")]
-    pub unroutable_records: ::prost::alloc::vec::Vec<UnroutableRecord>,
 }
 impl ::prost::Name for OutputStatus {
     const NAME: &'static str = "OutputStatus";
@@ -563,32 +559,6 @@ impl ::prost::Name for OutputStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.outputs.v1.OutputStatus".into()
-    }
-}
-/// A record that was not republished, because its topic could not be computed.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct UnroutableRecord {
-    /// The device that the config belongs to, or else the publisher. Empty if there is no such device.
-    #[prost(string, tag = "1")]
-    pub device_id: ::prost::alloc::string::String,
-    /// The key that `republish.topic` did not find, such as a label. At most the first 128 bytes.
-    #[prost(string, tag = "2")]
-    pub missing_key: ::prost::alloc::string::String,
-    /// The topic of the original message. At most the first 256 bytes.
-    #[prost(string, tag = "3")]
-    pub topic: ::prost::alloc::string::String,
-    /// When the key was last missing.
-    #[prost(message, optional, tag = "4")]
-    pub time: ::core::option::Option<::prost_types::Timestamp>,
-}
-impl ::prost::Name for UnroutableRecord {
-    const NAME: &'static str = "UnroutableRecord";
-    const PACKAGE: &'static str = "rookery.outputs.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "rookery.outputs.v1.UnroutableRecord".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "type.googleapis.com/rookery.outputs.v1.UnroutableRecord".into()
     }
 }
 /// A name for which a gateway's record was not published.

@@ -174,6 +174,9 @@ pub struct SessionSettings {
     /// In its canonical text. A snapshot omits it while it is off. From format 7 on.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// 0 means the cluster's quota, and a snapshot omits it. From format 11 on.
+    #[prost(uint32, optional, tag = "350")]
+    pub sessions_per_device: ::core::option::Option<u32>,
 }
 /// Nested message and enum types in `SessionSettings`.
 pub mod session_settings {
@@ -1237,6 +1240,9 @@ pub struct DeviceCommand {
     /// The log index that orders the command in its mailbox. From format 7 on.
     #[prost(uint64, tag = "230")]
     pub order_index: u64,
+    /// Whether the command failed at once, because a quota had no room for it. From format 11 on.
+    #[prost(bool, tag = "350")]
+    pub is_over_quota: bool,
     /// The following fields are set from format 11 on.
     #[prost(bool, tag = "370")]
     pub is_call: bool,
@@ -1291,7 +1297,7 @@ pub struct MailboxChange {
     pub command_id: u64,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
-    #[prost(oneof = "mailbox_change::Step", tags = "4, 5, 6, 7, 8, 9, 110")]
+    #[prost(oneof = "mailbox_change::Step", tags = "4, 5, 6, 7, 8, 9, 110, 350")]
     pub step: ::core::option::Option<mailbox_change::Step>,
 }
 /// Nested message and enum types in `MailboxChange`.
@@ -1336,6 +1342,9 @@ pub mod mailbox_change {
         /// The error code of the device's PUBACK. From format 4 on.
         #[prost(uint32, tag = "110")]
         Rejected(u32),
+        /// Stores the command as failed. From format 11 on.
+        #[prost(message, tag = "350")]
+        OverQuota(super::DeviceCommand),
     }
 }
 impl ::prost::Name for MailboxChange {
@@ -3959,13 +3968,16 @@ impl ::prost::Name for OperationIds {
     }
 }
 /// A compare-and-set of a topic's stored message.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplaceStored {
     #[prost(message, optional, tag = "1")]
     pub message: ::core::option::Option<SetPermanent>,
     /// The expected log index of the current stored message; 0 if there should be none.
     #[prost(uint64, tag = "2")]
     pub version: u64,
+    /// The unfinished rollouts that would undo this config. From format 11 on.
+    #[prost(message, repeated, tag = "350")]
+    pub overridden: ::prost::alloc::vec::Vec<OverriddenRollout>,
 }
 impl ::prost::Name for ReplaceStored {
     const NAME: &'static str = "ReplaceStored";
@@ -3975,6 +3987,25 @@ impl ::prost::Name for ReplaceStored {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.ReplaceStored".into()
+    }
+}
+/// A rollout that must skip the device whose config is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OverriddenRollout {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Whether the change sets every key of the rollout's patch.
+    #[prost(bool, tag = "2")]
+    pub is_whole: bool,
+}
+impl ::prost::Name for OverriddenRollout {
+    const NAME: &'static str = "OverriddenRollout";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.OverriddenRollout".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.OverriddenRollout".into()
     }
 }
 /// Publishes the messages that are stored on some `config` topics again.

@@ -159,6 +159,7 @@ impl Context {
                 private_monitoring: registry.private_monitoring,
                 strict_topics: registry.strict_topics,
                 silent_after: silent_after(registry.silent_after.as_deref())?,
+                sessions_per_device: registry.sessions_per_device,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
             }
             .with_dependent_settings(),
@@ -393,6 +394,7 @@ pub fn registry_to_pb(
         private_monitoring: Some(registry.attributes.sessions.topics.private_monitoring),
         strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
+        sessions_per_device: Some(registry.attributes.sessions.sessions_per_device).filter(|max| *max > 0),
         authorities: (!authorities.is_empty())
             .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),

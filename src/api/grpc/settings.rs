@@ -44,6 +44,7 @@ impl SettingsApi {
                 private_monitoring: is_registry.then_some(sessions.topics.private_monitoring),
                 strict_topics: is_registry.then_some(sessions.topics.strict_topics),
                 silent_after: is_registry.then(|| sessions.silent_after.to_string()),
+                sessions_per_device: is_registry.then_some(sessions.sessions_per_device),
             };
             Some((space, settings))
         });
@@ -86,6 +87,7 @@ impl SettingsService for SettingsApi {
             private_monitoring: request.private_monitoring,
             strict_topics: request.strict_topics,
             silent_after: silent_after(request.silent_after.as_deref()).map_err(ApiError::from)?,
+            sessions_per_device: request.sessions_per_device,
             ..sessions
         }
         .with_dependent_settings();

@@ -94,6 +94,10 @@ pub struct CreateRegistryArguments {
     /// 2h,role=meter:26h. The value never turns this off, as in new registries
     #[arg(long, value_name = "[KEY=VALUE:]TIME,...", conflicts_with = "no_wait")]
     pub silent_after: Option<SilentAfter>,
+    /// Let the clients that share a device's username keep this many persistent sessions. 0 means the quota
+    /// sessions_per_device_max, as in new registries
+    #[arg(long, value_name = "COUNT", conflicts_with = "no_wait")]
+    pub sessions_per_device: Option<u32>,
 }
 
 /// Arguments of `registry update`.
@@ -117,6 +121,10 @@ pub struct UpdateRegistryArguments {
     /// 2h,role=meter:26h. The value never turns this off, as in new registries
     #[arg(long, value_name = "[KEY=VALUE:]TIME,...")]
     pub silent_after: Option<SilentAfter>,
+    /// Let the clients that share a device's username keep this many persistent sessions. 0 means the quota
+    /// sessions_per_device_max, as in new registries
+    #[arg(long, value_name = "COUNT")]
+    pub sessions_per_device: Option<u32>,
 }
 
 /// The topic settings of a registry. `None` leaves a setting unchanged.

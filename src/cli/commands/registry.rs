@@ -27,6 +27,7 @@ impl CommandContext {
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
+                    sessions_per_device: arguments.sessions_per_device,
                 };
                 self.create_space(&REGISTRY, &arguments.resource, &settings).await
             }
@@ -38,6 +39,7 @@ impl CommandContext {
                     private_monitoring: arguments.topics.private_monitoring,
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
+                    sessions_per_device: arguments.sessions_per_device,
                 };
                 self.update_space(&REGISTRY, &arguments.resource, None, &settings).await?;
                 if settings.disconnect_expired_certificates == Some(true) {

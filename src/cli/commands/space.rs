@@ -35,11 +35,20 @@ impl CommandContext {
             let text = "--disconnect-expired-certificates needs --reject-expired-certificates";
             return Err(CliError::NotDone(text.to_owned()));
         }
+        self.require_settings(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
         match settings_request(refused_publish, arguments.sessions, registry) {
             Some(request) => self.update_settings(&id_in(&created)?, request).await,
             None => Ok(()),
+        }
+    }
+
+    /// The previous release would ignore `sessions_per_device`.
+    async fn require_settings(&mut self, registry: &RegistrySettings) -> Result<(), CliError> {
+        match registry.sessions_per_device {
+            Some(1..) => self.client.require_feature(Feature::SESSIONS_PER_DEVICE).await,
+            _ => Ok(()),
         }
     }
 
@@ -78,6 +87,7 @@ impl CommandContext {
         if retained.is_none() && settings.is_none() {
             return self.update_in_folder(kind, arguments).await;
         }
+        self.require_settings(registry).await?;
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
         // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
@@ -177,6 +187,7 @@ fn settings_request(
         private_monitoring,
         strict_topics,
         silent_after,
+        sessions_per_device,
     } = registry;
     let request = json!({
         "refused_publish": refused_publish.map(|choice| match choice {
@@ -192,6 +203,7 @@ fn settings_request(
         "private_monitoring": private_monitoring,
         "strict_topics": strict_topics,
         "silent_after": silent_after,
+        "sessions_per_device": sessions_per_device,
     });
     (refused_publish.is_some()
         || *registry != RegistrySettings::default()

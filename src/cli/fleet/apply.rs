@@ -50,6 +50,9 @@ impl CommandContext {
             }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
+        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_session_quota) {
+            self.client.require_feature(Feature::SESSIONS_PER_DEVICE).await?;
+        }
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let folder_id = match self.client.folder_id().await {
             // Errors in the file are reported even if the server is unreachable.

@@ -26,6 +26,7 @@ pub(super) fn assume(object: &mut Object, chosen: &RegistrySettings) {
     }
     registry.private_monitoring = registry.private_monitoring.or(chosen.private_monitoring);
     registry.strict_topics = registry.strict_topics.or(chosen.strict_topics);
+    registry.sessions_per_device = registry.sessions_per_device.or(chosen.sessions_per_device);
 }
 
 /// Fits an imported registry to the settings of `held`, the registry on the server, and prints the differences.
@@ -52,6 +53,14 @@ fn fit(registry: &mut pb::Registry, chosen: &RegistrySettings, held: &pb::Regist
         warnings.push(format!(
             "warning: registry {name} accepts expired certificates, which the source rejected; to reject them, run \
              `rookery registry update {name} --reject-expired-certificates`"
+        ));
+    }
+    if let (Some(count @ 1..), None, 0) =
+        (chosen.sessions_per_device, registry.sessions_per_device, held.sessions_per_device())
+    {
+        warnings.push(format!(
+            "warning: in registry {name}, clients that share a username get the session quota of one device; to raise \
+             it, run `rookery registry update {name} --sessions-per-device {count}`"
         ));
     }
     if chosen.strict_topics != Some(true) || registry.strict_topics.is_some() || held.strict_topics() {

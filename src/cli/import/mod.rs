@@ -50,7 +50,7 @@ const STANDARD_TOPICS: TopicSettings = TopicSettings { private_monitoring: true,
 
 /// The step for sources in which a username need not belong to one device.
 const SHARED_USERNAMES: &str = "Look for usernames or certificates that many clients or a backend use, because each \
-    has the limits of one device. By default it keeps 10 persistent sessions (`quotas.sessions_per_device_max`): \
+    has the limits of one device. By default it keeps 10 persistent sessions (the registry's `sessions_per_device`): \
     further clients are rejected, or delete an offline session with its queued messages. A session has at most 1,000 \
     subscriptions (`limits.subscriptions_max`). Raise these settings before you move the clients.";
 

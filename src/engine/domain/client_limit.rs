@@ -37,7 +37,8 @@ fn at_connect(refusal: Refusal) -> Option<LimitTexts> {
             "quotas.sessions_per_device_max",
             "all sessions that quotas.sessions_per_device_max allows are connected",
             "Raise quotas.sessions_per_device_max on all nodes, close unused connections, or give each client its \
-             own identity. The limit counts the persistent sessions of a device, and all connections of a user.",
+             own identity. The limit counts the persistent sessions of a device, and all connections of a user. For \
+             devices, the registry's sessions_per_device overrides it.",
         ),
         Refusal::BackendSessionLimit => (
             "quotas.sessions_per_login_max",

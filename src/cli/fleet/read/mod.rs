@@ -46,7 +46,7 @@ use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 29] = [
+const REGISTRY_KEYS: [&str; 30] = [
     "id",
     "name",
     "folder",
@@ -65,6 +65,7 @@ const REGISTRY_KEYS: [&str; 29] = [
     "private_monitoring",
     "strict_topics",
     "silent_after",
+    "sessions_per_device",
     "refused_publish",
     "session_expiry",
     "device_queue",
@@ -286,6 +287,7 @@ impl FleetFile {
             private_monitoring: self.flag(&mut fields, "private_monitoring", path),
             strict_topics,
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),
+            sessions_per_device: sessions::per_device(&mut fields, path, &mut self.errors),
             rules: rules.map(|rules| pb::RuleList { rules }),
             authorities,
         });

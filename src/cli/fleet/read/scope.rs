@@ -9,8 +9,8 @@ use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
 use super::keys::KeyReader;
 use super::{FleetFile, Object};
 use crate::resource_keys;
-use crate::source::{ImportSource, SourcePart};
 use crate::session_settings::GivenSessionSettings;
+use crate::source::{ImportSource, SourcePart};
 use crate::tree::location::Path;
 use crate::tree::node::Fields;
 
@@ -61,6 +61,11 @@ impl Object {
             _ => return false,
         };
         GivenSessionSettings { expiry_s: None, device_queue, backend_queue }.has_auto()
+    }
+
+    /// Whether the object sets `sessions_per_device`.
+    pub fn has_session_quota(&self) -> bool {
+        matches!(self.message.other(), Some(Message::Registry(it)) if it.sessions_per_device() > 0)
     }
 
     /// Whether the object keeps labels, or is restored by name.

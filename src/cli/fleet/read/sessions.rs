@@ -28,6 +28,13 @@ pub(super) fn silent_after(
         .map(|setting| setting.to_string())
 }
 
+/// Parses `sessions_per_device`.
+pub(super) fn per_device(registry: &mut Fields, path: &Path<'_>, errors: &mut FileErrors) -> Option<u32> {
+    let count =
+        |text: &str| text.parse::<u32>().map_err(|_| "must be a number of sessions, or 0 for the quota");
+    value(registry, "sessions_per_device", path, errors, count)
+}
+
 fn limits(
     space: &mut Fields,
     key: &str,

@@ -7,8 +7,13 @@ use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::Node;
 
 const SOURCE_KEYS: [&str; 3] = ["name", "complete", "new_registry"];
-const NEW_REGISTRY_KEYS: [&str; 4] =
-    ["reject_expired_certificates", "disconnect_expired_certificates", "private_monitoring", "strict_topics"];
+const NEW_REGISTRY_KEYS: [&str; 5] = [
+    "reject_expired_certificates",
+    "disconnect_expired_certificates",
+    "private_monitoring",
+    "strict_topics",
+    "sessions_per_device",
+];
 const SESSION_KEYS: [&str; 3] = ["session_expiry", "device_queue", "backend_queue"];
 
 /// Parses the `source` map of a broker.
@@ -35,6 +40,7 @@ pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Im
         let path = Path::Key(path, "new_registry");
         let mut settings = node.into_fields(&[&NEW_REGISTRY_KEYS[..], &SESSION_KEYS].concat(), &path, errors);
         source.new_sessions = sessions::settings(&mut settings, &path, errors);
+        let sessions_per_device = sessions::per_device(&mut settings, &path, errors);
         let mut flag =
             |key| settings.take(key).and_then(|node| node.into_flag(&Path::Key(&path, key), errors));
         source.new_registry = RegistrySettings {
@@ -42,6 +48,7 @@ pub(super) fn source(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> Im
             disconnect_expired_certificates: flag("disconnect_expired_certificates"),
             private_monitoring: flag("private_monitoring"),
             strict_topics: flag("strict_topics"),
+            sessions_per_device,
             ..RegistrySettings::default()
         };
     }

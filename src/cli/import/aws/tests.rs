@@ -186,7 +186,7 @@ fn skipped_principals_and_restrictions_are_reported() {
 #[test]
 fn a_wildcard_in_the_middle_is_reported_with_its_rule() {
     let (_, report) = with_policy(&["Allow Publish topic/evse/*/status"], &[]);
-    for part in ["evse/*/status` is `evse/+/status`", "usually enough", "sessions_per_device_max"] {
+    for part in ["evse/*/status` is `evse/+/status`", "usually enough", "sessions_per_device"] {
         assert!(report.contains(part), "{part}: {report}");
     }
 }

@@ -45,7 +45,7 @@ use super::names::NameMapper;
 use super::report::{ImportReport, code, codes};
 use super::rights::topics::TopicSet;
 use super::rights::{self, SourceRights};
-use super::{SHARED_USERNAMES, hashes, registry_of, settings, source_of};
+use super::{hashes, registry_of, settings, source_of};
 use crate::arguments::import::{MosquittoArguments, WiderAccess};
 use crate::error::CliError;
 use crate::source::SourcePart;
@@ -53,8 +53,11 @@ use crate::source::SourcePart;
 /// Stands for the username of any client that no file lists.
 const ANY_NAME: &str = "name-in-certificate";
 
-const SESSION_QUOTA: &str = "If more than 10 clients with persistent sessions share a username, or are anonymous, \
-    raise `quotas.sessions_per_device_max`.";
+const SUBSCRIPTION_LIMIT: &str = "If a backend has more than 1,000 subscriptions in one session, raise \
+    `limits.subscriptions_max` before you move it.";
+
+/// The files do not show which usernames many clients share, so each gets the default `quotas.sessions_per_login_max`.
+const SESSIONS_PER_USERNAME: u32 = 100_000;
 
 /// The combined contents of the password, ACL and plugin files.
 #[derive(Default)]
@@ -110,6 +113,7 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
         registry.source.new_registry.reject_expired_certificates = Some(!listener.options.accepts_expired);
         registry.source.new_registry.disconnect_expired_certificates = Some(false);
     }
+    registry.source.new_registry.sessions_per_device = Some(SESSIONS_PER_USERNAME);
     let one_round = users.add_to(&mut registry, arguments.keep_sha512_hashes, &mut report);
     hashing::add_passwords(&mut registry.devices, &one_round, &arguments.destination, &mut report)?;
     users.report(configuration.is_some(), &mut report);
@@ -119,7 +123,6 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
     }
     // The settings come before the restart that applies them.
     settings::report_payload(message_bytes_max, &mut report);
-    report.commands("Shared usernames", SESSION_QUOTA, Vec::new(), Vec::new());
     unlisted::report_addresses(&registry, &plan, &mut report);
     if users.has_passwords() {
         let rights = users.rights_of_unlisted(ANY_NAME);
@@ -131,7 +134,7 @@ pub fn import(arguments: &MosquittoArguments) -> Result<(ImportedFleet, ImportRe
             &mut report,
         );
     }
-    report.step(SHARED_USERNAMES);
+    report.step(SUBSCRIPTION_LIMIT);
     Ok((ImportedFleet { registries: vec![registry], brokers: Vec::new() }, report))
 }
 

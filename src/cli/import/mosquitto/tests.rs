@@ -229,7 +229,7 @@ remote_password Bridge-secret
     let others = section(&report, "Options that were not imported: 2");
     assert!(others.contains("`security.tls_cert`") && others.contains(":4`: `listener`"), "{others}");
     assert!(section(&report, "Bridges that were not imported: 1").contains("create an MQTT bridge"));
-    assert!(report.contains("### Missing ACL") && report.contains("sessions_per_device_max"), "{report}");
+    assert!(report.contains("### Missing ACL") && report.contains("limits.subscriptions_max"), "{report}");
     assert!(!report.contains("Bridge-secret") && !report.contains("authority add"), "{report}");
 }
 

@@ -335,8 +335,12 @@ impl EventLog {
 
     /// Logs that a persistent session was deleted to make room for another.
     pub fn session_displaced(&self, session: &Session, cause: DisplacementCause) {
+        let has_own_limit = || self.catalog.read(|it| it.sessions_per_device(&session.principal)).is_some();
         let limit = match (cause, session.has_backend_limits()) {
             (DisplacementCause::GroupFull, _) => "the member limit of a shared subscription",
+            (DisplacementCause::SessionQuota, false) if has_own_limit() => {
+                "the registry's sessions_per_device"
+            }
             (DisplacementCause::SessionQuota, false) => "quotas.sessions_per_device_max",
             (DisplacementCause::SessionQuota, true) => "quotas.sessions_per_login_max",
         };

@@ -74,6 +74,7 @@ pub(super) fn settings_to_wire(settings: &SpaceSettings) -> Option<pb::SessionSe
         private_monitoring: settings.topics.private_monitoring.then_some(true),
         strict_topics: settings.topics.strict_topics.then_some(true),
         silent_after: (!settings.silent_after.is_off()).then(|| settings.silent_after.clone()),
+        sessions_per_device: Some(settings.sessions_per_device).filter(|max| *max > 0),
     };
     settings_patch_to_wire(&patch).filter(|_| *settings != SpaceSettings::default())
 }
@@ -120,6 +121,7 @@ pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::S
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
         silent_after: patch.silent_after.as_ref().map(ToString::to_string),
+        sessions_per_device: patch.sessions_per_device,
     })
 }
 
@@ -138,6 +140,7 @@ pub(super) fn settings_patch_from_wire(
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
         silent_after: silent_after.map_err(|_| WireError::Malformed { field: "silent_after" })?,
+        sessions_per_device: patch.sessions_per_device,
     })
 }
 

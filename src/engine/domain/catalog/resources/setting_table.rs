@@ -17,6 +17,7 @@ pub enum SpaceSetting {
     PrivateMonitoring,
     StrictTopics,
     SilentAfter,
+    SessionsPerDevice,
     DeviceQueueMessages,
     DeviceQueueBytes,
     DeviceQueueAge,
@@ -36,6 +37,7 @@ impl SpaceSetting {
             Self::PrivateMonitoring => "private_monitoring",
             Self::StrictTopics => "strict_topics",
             Self::SilentAfter => "silent_after",
+            Self::SessionsPerDevice => "sessions_per_device",
             Self::DeviceQueueMessages => "device_queue.messages",
             Self::DeviceQueueBytes => "device_queue.bytes",
             Self::DeviceQueueAge => "device_queue.age",
@@ -72,6 +74,7 @@ impl SpaceSettings {
             disconnect_expired_certificates,
             topics,
             silent_after,
+            sessions_per_device,
         } = self;
         let TopicSettings { private_monitoring, strict_topics } = topics;
         let [device_messages, device_bytes, device_age] = limit_texts(*device_queue);
@@ -84,6 +87,7 @@ impl SpaceSettings {
             (SpaceSetting::PrivateMonitoring, private_monitoring.to_string()),
             (SpaceSetting::StrictTopics, strict_topics.to_string()),
             (SpaceSetting::SilentAfter, silent_after.to_string()),
+            (SpaceSetting::SessionsPerDevice, sessions_per_device.to_string()),
             (SpaceSetting::DeviceQueueMessages, device_messages),
             (SpaceSetting::DeviceQueueBytes, device_bytes),
             (SpaceSetting::DeviceQueueAge, device_age),
@@ -144,6 +148,7 @@ mod tests {
             private_monitoring: Some(true),
             strict_topics: Some(true),
             silent_after: Some("120m".parse().unwrap()),
+            sessions_per_device: Some(50),
         };
         let changes = SpaceSettings::default().changes(&patch);
         let lines: Vec<_> = changes.iter().map(|(it, _, after)| format!("{}: {after}", it.key())).collect();
@@ -155,6 +160,7 @@ mod tests {
             "private_monitoring: true",
             "strict_topics: true",
             "silent_after: 2h",
+            "sessions_per_device: 50",
             "device_queue.messages: unlimited",
             "device_queue.bytes: 1KiB",
             "device_queue.age: 1s",

@@ -26,6 +26,8 @@ pub struct SpaceSettings {
     pub topics: TopicSettings,
     /// Registries only. From format 7 on.
     pub silent_after: SilentAfter,
+    /// Registries only: the persistent sessions of one device. 0 means the cluster's quota. From format 11 on.
+    pub sessions_per_device: u32,
 }
 
 impl Default for SpaceSettings {
@@ -54,6 +56,8 @@ pub struct SpaceSettingsPatch {
     pub strict_topics: Option<bool>,
     /// Registries only. Replaces all entries.
     pub silent_after: Option<SilentAfter>,
+    /// Registries only. Lowering it deletes no session.
+    pub sessions_per_device: Option<u32>,
 }
 
 impl SpaceSettingsPatch {
@@ -128,6 +132,7 @@ impl SpaceSettings {
             disconnect_expired_certificates: false,
             topics: TopicSettings { private_monitoring: false, strict_topics: false },
             silent_after: SilentAfter::OFF,
+            sessions_per_device: 0,
         }
     }
 
@@ -173,6 +178,7 @@ impl SpaceSettings {
                 strict_topics: patch.strict_topics.unwrap_or(self.topics.strict_topics),
             },
             silent_after: patch.silent_after.as_ref().unwrap_or(&self.silent_after).clone(),
+            sessions_per_device: patch.sessions_per_device.unwrap_or(self.sessions_per_device),
         }
     }
 }

@@ -21,9 +21,21 @@ impl Catalog {
     /// The quota of persistent sessions for an identity.
     pub(super) fn session_quota(&self, principal: &Principal) -> (Limit, u64) {
         match principal.device().filter(|_| self.type_of(principal) != DeviceType::Service) {
-            Some(_) => (Limit::SessionsPerDevice, self.limits.sessions_per_device_max),
+            Some(_) => {
+                let own = self
+                    .sessions_per_device(principal)
+                    .map(|max| max.min(self.limits.sessions_per_login_max));
+                (Limit::SessionsPerDevice, own.unwrap_or(self.limits.sessions_per_device_max))
+            }
             None => (Limit::SessionsPerLogin, self.limits.sessions_per_login_max),
         }
+    }
+
+    /// The registry's `sessions_per_device`, if it is set and applies to this identity.
+    pub fn sessions_per_device(&self, principal: &Principal) -> Option<u64> {
+        principal.device().filter(|_| !self.type_of(principal).is_application())?;
+        let max = self.session_settings(&principal.space())?.sessions_per_device;
+        (max > 0).then_some(max.into())
     }
 
     /// The sessions that a new session of this identity could displace; empty if there is room. Sessions without
