@@ -126,13 +126,13 @@ mod tests {
 
     #[test]
     fn a_bridge_of_an_older_release_keeps_its_subscriptions() {
-        let old = settings(&["$devices/d/commands"]);
+        let mut old = settings(&["$devices/d/commands"]);
         let keys = read(&revised(&["$devices/d/commands", "$devices/d/config"], &old));
         assert_eq!(keys.remote_filters(), ["site/$devices/d/commands", "site/$devices/d/config"]);
         assert_eq!(keys.local_topic("site/$devices/d/commands").unwrap(), "$devices/d/commands");
 
         let rewritten = revised(&["$devices/+/commands/#"], &settings(&["devices/+/commands/#"]));
         assert_eq!(read(&rewritten).remote_filters(), ["site/devices/+/commands/#"]);
-        assert!(!mark(&mut old.clone(), &Json::Null, &SpaceId::Broker(BrokerId::new("b"))));
+        assert!(!mark(&mut old, &Json::Null, &SpaceId::Broker(BrokerId::new("b"))));
     }
 }

@@ -1,8 +1,8 @@
-//! Messages of 4 MiB in a cluster, and what a cluster refuses while it writes format 2.
+//! Messages of 4 MiB in a cluster.
 
 use rookery_harness::{
-    client::{Client, Outcome},
-    cluster::{Cluster, Options, network::Way},
+    client::Outcome,
+    cluster::{Options, network::Way},
     janitor,
     packet::Message,
     runtime::run,
@@ -11,7 +11,7 @@ use rookery_proto::rookery::messages::v1::{self as pb, message_service_client::M
 
 use super::{
     on_own_nodes,
-    site::{Site, connect, others},
+    site::{Site, others},
 };
 
 const PAYLOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -29,12 +29,6 @@ fn payload() -> Vec<u8> {
 
 fn retained(topic: &str, payload: &[u8]) -> Message {
     Message { retain: true, ..Message::new(topic, payload, 1) }
-}
-
-fn complaint(cluster: &Cluster, arguments: &[&str]) -> String {
-    let output = cluster.command(0, arguments);
-    assert!(!output.status.success(), "{arguments:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn queue_to_wire(patch: QueueLimitsPatch, guaranteed: QueueLimits) -> pb::sessio
 }
 
 fn queue_from_wire(queue: Option<pb::session_settings::Queue>, guaranteed: QueueLimits) -> QueueLimitsPatch {
-    fn setting<T: PartialEq>(value: T, guaranteed: T, is_exact: bool) -> LimitSetting<T> {
+    fn setting<T: PartialEq + Copy>(value: T, guaranteed: T, is_exact: bool) -> LimitSetting<T> {
         if is_exact || value != guaranteed { LimitSetting::Exact(value) } else { LimitSetting::Auto }
     }
     let queue = queue.unwrap_or_default();

@@ -215,7 +215,7 @@ impl Catalog {
         let defaults = SpaceSettingsPatch::default().for_new_registry();
         attributes.put_settings(
             &mut registry.attributes.sessions,
-            before.is_none().then_some(defaults),
+            before.is_none().then_some(&defaults),
             found,
         );
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
@@ -315,7 +315,11 @@ impl Catalog {
         put_log_options(&mut broker.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut broker.attributes, found);
         let defaults = SpaceSettingsPatch::default();
-        attributes.put_settings(&mut broker.attributes.sessions, before.is_none().then_some(defaults), found);
+        attributes.put_settings(
+            &mut broker.attributes.sessions,
+            before.is_none().then_some(&defaults),
+            found,
+        );
         if let Some(retained) = retained {
             Difference::of_value(found, "retained", broker.retained.to_string(), retained.to_string());
             broker.retained = retained;
@@ -456,10 +460,10 @@ impl PutAttributes {
     fn put_settings(
         &self,
         present: &mut SpaceSettings,
-        defaults: Option<SpaceSettingsPatch>,
+        defaults: Option<&SpaceSettingsPatch>,
         found: &mut Vec<Difference>,
     ) {
-        let usual = match &defaults {
+        let usual = match defaults {
             Some(defaults) => SpaceSettings::with_expiry(WEEK_S).patched(defaults),
             None => present.clone(),
         };
