@@ -84,7 +84,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
             overridden: Vec::new(),
         }),
         Command::OverrideConfig(message, version, rollouts) => Body::ReplaceStored(pb::ReplaceStored {
-            message: Some(permanent_to_wire(message, format)),
+            message: Some(permanent_to_wire(message)),
             version: *version,
             overridden: rollouts
                 .iter()
