@@ -57,11 +57,15 @@ jobs:
           pattern: packages-*
           merge-multiple: true
           path: target/packages
-      - name: Install Helm and Syft
+      - name: Install Helm, Syft and mdBook
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge \
-              kubernetes-helm=4.2 syft=1.44
+              kubernetes-helm=4.2 syft=1.44 mdbook=0.5.2
           echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
+      - name: Build the manual
+        run: |
+          deploy/site/build target/rookery-manual
+          tar --create --gzip --file "target/packages/rookery-manual-${GITHUB_REF_NAME#v}.tar.gz" -C target rookery-manual
       - run: deploy/release/assemble "$GITHUB_REF_NAME" "$IMAGE" target/packages
       - name: Publish
         env:

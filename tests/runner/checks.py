@@ -59,6 +59,7 @@ def compiling() -> Iterator[Check]:
     # Advisories are omitted, because their database needs network access.
     deny = ["cargo", "deny", "--offline", "check", "bans", "licenses", "sources"]
     yield check("cargo deny", ["cargo", "fetch", "--locked"], deny, needs=["cargo-deny"])
+    yield check("manual as a site", ["python3", "-B", "deploy/site/build"], needs=["mdbook"])
     yield check("doc tests", ["cargo", "test", *WORKSPACE, "--doc"])
     yield check("load generator", ["cargo", "test", *LOAD, target], needs=["mosquitto"])
     yield check("clippy of the load generator", ["cargo", "clippy", *LOAD, target, *strictly], needs=["clippy"])

@@ -22,6 +22,7 @@ PYTHON = TESTS / ".venv/bin/python"
 GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
 GRPCURL_VERSION = "1.9.3"
+MDBOOK_VERSION = "0.5.2"
 KEYCLOAK_VERSION = "26.4.0"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
@@ -85,6 +86,7 @@ TOOLS = {
     "jq": Tool({"jq": "jq"}),
     "keycloak": Tool(JAVA),
     "librdkafka": Tool(pip="outputs"),
+    "mdbook": Tool(),
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
     "mqttjs": Tool(NODE, npm="clients"),
     "namespaces": Tool({"iproute2": "ip", "mount": "mount"}),
@@ -124,7 +126,7 @@ RECOMMENDED = {
 def set_environment() -> None:
     # Debian keeps servers and `ip` out of an ordinary user's path.
     os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin:{TESTS / '.cache/cargo-deny/bin'}"
-    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}"
+    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}:{TESTS / '.cache/mdbook/bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
     if os.environ.get("CI"):
         # CI compiles only once.
@@ -193,6 +195,7 @@ class Installer:
             "go": self._install_go,
             "grpcurl": self._install_grpcurl,
             "keycloak": self._install_keycloak,
+            "mdbook": self._install_mdbook,
             "python-3.9": self._install_old_python,
         }
         if TOOLS[name].npm:
@@ -224,6 +227,15 @@ class Installer:
         if shutil.which("micromamba"):
             command = from_conda_forge(f"cargo-deny={CARGO_DENY_VERSION}", home)
         return self._execute("cargo-deny", command).has_passed
+
+    def _install_mdbook(self) -> bool:
+        if shutil.which("mdbook"):
+            return True
+        home = TESTS / ".cache/mdbook"
+        command = ["cargo", "install", "--locked", "--debug", f"--root={home}", f"mdbook@{MDBOOK_VERSION}"]
+        if shutil.which("micromamba"):
+            command = from_conda_forge(f"mdbook={MDBOOK_VERSION}", home)
+        return self._execute("mdBook", command).has_passed
 
     def _install_grpcurl(self) -> bool:
         if shutil.which("grpcurl"):
