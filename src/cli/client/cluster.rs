@@ -11,7 +11,6 @@ use serde_json::json;
 use super::folder::ACCESS;
 use super::{Client, is_retryable};
 use crate::error::CliError;
-use crate::resource::typed;
 
 /// How long a lookup may delay the command.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,6 +62,7 @@ impl Client {
         let answer =
             tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(self.call(service, method, json!({})))).await;
         (self.attempts, self.stale, self.warns_if_stale) = settings;
-        typed(&answer.map_err(|_| CliError::NotDone(format!("{method} timed out")))??)
+        let answer = answer.map_err(|_| CliError::NotDone(format!("{method} timed out")))??;
+        answer.transcode_to().map_err(|error| CliError::Answer(error.to_string()))
     }
 }
