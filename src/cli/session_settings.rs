@@ -109,8 +109,8 @@ impl GivenSessionSettings {
         queues.flat_map(|it| [it.auto_messages, it.auto_bytes, it.auto_age]).any(|it| it == Some(true))
     }
 
-    /// Unsets the values that equal the defaults of a new registry or broker. A server that sets no `auto_` flag reports
-    /// the defaults as numbers.
+    /// Unsets the values that equal the defaults of a new registry or broker. A server that sets no `auto_` flag
+    /// reports the defaults as numbers.
     #[must_use]
     pub fn without_defaults(self) -> Self {
         let differing = |given: Option<pb::QueueLimits>, usual: QueueLimits| {

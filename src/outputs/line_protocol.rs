@@ -68,7 +68,8 @@ impl MessagePoints {
         let offset = values.iter().filter_map(|(key, _)| taken.get(key)).max().map_or(0, |last| last + 1);
         if offset == POINTS_PER_TIME_MAX {
             return Err(format!(
-                "each: at most {POINTS_PER_TIME_MAX} items may have the same tags and time; set `influx.time` or add a tag"
+                "each: at most {POINTS_PER_TIME_MAX} items may have the same tags and time; set `influx.time` or add \
+                 a tag"
             ));
         }
         let pairs: Vec<_> = values.iter().map(|(key, value)| format!("{key}={value}")).collect();

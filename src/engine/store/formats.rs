@@ -19,8 +19,16 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] =
-    &[of_apply, of_approval, of_calls, of_operator_role, of_settings, of_strictness];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
+    of_apply,
+    of_approval,
+    of_calls,
+    of_operator_role,
+    of_over_quota,
+    of_override,
+    of_settings,
+    of_strictness,
+];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -110,6 +118,17 @@ fn of_calls(command: &Command) -> Option<Feature> {
         return None;
     };
     sent.is_call().then_some(Feature::CALLS)
+}
+
+/// The previous release cannot decode the step.
+fn of_over_quota(command: &Command) -> Option<Feature> {
+    matches!(command, Command::ChangeMailbox(MailboxChange { step: MailboxStep::OverQuota(_), .. }))
+        .then_some(Feature::FAILED_COMMANDS)
+}
+
+/// The previous release would store the config without recording the device in the rollouts.
+fn of_override(command: &Command) -> Option<Feature> {
+    matches!(command, Command::OverrideConfig(..)).then_some(Feature::TWIN_OVERRIDES)
 }
 
 /// The previous release cannot decode the role.

@@ -54,10 +54,9 @@ mod silence;
 pub(crate) mod tests;
 
 pub use clients::admission;
-pub use clients::backfill::BackfillSettings;
 pub use clients::messages::Selection;
 pub use clients::monitoring_reader::{DueDevice, MonitoringReader};
-pub use clients::retained::{DueMessage, RetainedReader};
+pub use clients::retained::{BackfillSettings, DueMessage, RetainedReader};
 pub use clients::session_lookup::SessionRow;
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,

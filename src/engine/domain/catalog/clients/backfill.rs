@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
-use super::retained::is_valid;
+use super::retained::{BackfillSettings, is_valid};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::state::Catalog;
@@ -27,14 +27,6 @@ use crate::mqtt::qos::QoS;
 
 /// Maximum number of topics examined per page.
 const SCANNED_TOPICS_MAX: Threshold = Threshold::new(1024, 2);
-
-/// The node settings that affect the delivery of stored messages.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct BackfillSettings {
-    pub topics: TopicOptions,
-    /// Whether messages of permanent topics are sent with RETAIN (U-T19).
-    pub retain_flag_on_stored: bool,
-}
 
 /// Where a [`Cursor`] finds its messages.
 enum CursorSource {

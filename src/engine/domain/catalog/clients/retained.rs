@@ -17,7 +17,6 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
-use super::backfill::BackfillSettings;
 use super::message_scan;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::LogPosition;
@@ -45,6 +44,14 @@ const EXAMINED_TOPICS_MAX: Threshold = Threshold::new(1024, 2);
 
 /// Examining this many topics costs about as much as sending one message.
 const EXAMINED_PER_MESSAGE: usize = 16;
+
+/// The node settings that affect the delivery of stored messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BackfillSettings {
+    pub topics: TopicOptions,
+    /// Whether messages of permanent topics are sent with RETAIN (U-T19).
+    pub retain_flag_on_stored: bool,
+}
 
 /// The position of one session in the retained messages of its space.
 #[derive(Debug, Default)]
