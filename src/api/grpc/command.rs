@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, MailboxChange, MailboxStep, Resource};
-use rookery_engine::domain::device_call::{CallOutcome, NotSentCause, TIMEOUT_DEFAULT_S, TIMEOUT_MAX_S};
+use rookery_engine::domain::device_call::{CallOutcome, TIMEOUT_DEFAULT_S, TIMEOUT_MAX_S};
 use rookery_engine::domain::device_command::{
     CommandId, CommandKind, LIFETIME_DEFAULT_S, LIFETIME_MAX_S, MailboxCommand, PAYLOAD_BYTES_MAX,
     SHORT_REPLY_BYTES_MAX, SHOWN_BYTES_MAX,
 };
 use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::not_sent::NotSentCause;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::CommandService};
 use tokio::sync::Semaphore;

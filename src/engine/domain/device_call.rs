@@ -3,12 +3,12 @@
 //! The log entry that accepts a call either assigns it to one connection or fails it. A call has a single attempt, and
 //! is reported as not sent only by that entry or by that connection.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::device_command::{CommandEnding, CommandId, CommandKind, CommandStatus, MailboxCommand};
+use super::not_sent::NotSentCause;
 use super::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -18,46 +18,6 @@ pub const TIMEOUT_DEFAULT_S: u32 = 10;
 pub const TIMEOUT_MAX_S: u32 = 25;
 /// For how many seconds after its deadline a call's outcome is kept for retries, whatever displaces the command.
 const OUTCOME_KEPT_S: u64 = 120;
-
-/// Why a device never receives a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotSentCause {
-    Offline,
-    NotSubscribed,
-    ViaGateway,
-    NotWritten,
-}
-
-impl NotSentCause {
-    /// The name in the API and in storage.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Offline => "offline",
-            Self::NotSubscribed => "not-subscribed",
-            Self::ViaGateway => "via-gateway",
-            Self::NotWritten => "not-written",
-        }
-    }
-
-    /// The inverse of [`Self::as_str`].
-    pub fn parse(text: &str) -> Option<Self> {
-        let all = [Self::Offline, Self::NotSubscribed, Self::ViaGateway, Self::NotWritten];
-        all.into_iter().find(|cause| cause.as_str() == text)
-    }
-}
-
-impl fmt::Display for NotSentCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Offline => "the device is offline",
-            Self::NotSubscribed => "no connection of the device subscribes to the topic",
-            Self::ViaGateway => "the device reports through a gateway, and has no connection of its own",
-            Self::NotWritten => {
-                "the connection closed first, the timeout passed, or the packet exceeds the client's maximum size"
-            }
-        })
-    }
-}
 
 /// What the caller of a call is told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

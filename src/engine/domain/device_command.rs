@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::address::DEVICES;
-use super::device_call::NotSentCause;
 use super::id::DeviceId;
+use super::not_sent::NotSentCause;
 use super::session::SessionId;
 use super::timestamp::Timestamp;
 use crate::mqtt::properties::{Properties, Property};

@@ -16,8 +16,9 @@
 //!   [`log_options`], [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
 //! * silent devices: the [`listening_clock`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
-//! * device management: [`device_command`], [`device_call`], [`twin`], the thresholds of [`silent_after`], and
-//!   provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its certificates;
+//! * device management: [`device_command`], [`device_call`] with [`not_sent`], [`twin`], the thresholds of
+//!   [`silent_after`], and provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its
+//!   certificates;
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`] and a [`topic_list`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
@@ -93,6 +94,7 @@ pub mod log_options;
 pub mod memory;
 pub mod memory_parts;
 pub mod name;
+pub mod not_sent;
 pub mod output;
 pub mod quota;
 pub mod rate;

@@ -9,11 +9,11 @@ use super::resource::{own, qos_from_wire, time};
 use super::session::{id_from_wire, id_to_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{MailboxChange, MailboxStep};
-use crate::domain::device_call::NotSentCause;
 use crate::domain::device_command::{
     CommandCarrier, CommandEnding, CommandId, CommandKind, CommandReply, CommandStatus, MailboxCommand,
 };
 use crate::domain::id::DeviceId;
+use crate::domain::not_sent::NotSentCause;
 use crate::mqtt::reason::Reason;
 use pb::mailbox_change::{Reply, Step};
 

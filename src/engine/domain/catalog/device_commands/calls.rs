@@ -6,9 +6,9 @@ use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::Catalog;
-use crate::domain::device_call::NotSentCause;
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
+use crate::domain::not_sent::NotSentCause;
 use crate::domain::timestamp::Timestamp;
 
 impl Catalog {

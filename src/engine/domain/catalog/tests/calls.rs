@@ -10,9 +10,9 @@ use crate::domain::catalog::{
     Catalog, Command, Event, Limit, MailboxChange, MailboxStep, Outcome, Rejection,
 };
 use crate::domain::device_call::CallOutcome::{self, Answered, NotSent, Unknown};
-use crate::domain::device_call::NotSentCause::{NotSubscribed, NotWritten, Offline};
 use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
 use crate::domain::id::DeviceId;
+use crate::domain::not_sent::NotSentCause::{NotSubscribed, NotWritten, Offline};
 use crate::mqtt::qos::QoS;
 
 /// A call at second 1, with a timeout of 10 s.
