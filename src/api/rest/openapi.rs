@@ -461,6 +461,7 @@ mod tests {
         assert_eq!(headers("/iot-devices/v1/devices", "get"), ["Allow-Stale", "X-Request-Id"]);
         let commands = "/rookery/v1/devices/{deviceId}/commands";
         assert_eq!(headers(commands, "post"), ["Idempotency-Key", "X-Request-Id"]);
+        assert_eq!(headers(&format!("{commands}:call"), "post"), ["Idempotency-Key", "X-Request-Id"]);
 
         let body = |path: &str, verb: &str| {
             &document["paths"][path][verb]["requestBody"]["content"]["application/json"]["schema"]["properties"]

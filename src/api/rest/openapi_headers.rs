@@ -9,7 +9,8 @@ use crate::api::validate::Alphabet;
 const YANDEX_PREFIX: &str = "yandex.cloud.iot.";
 
 /// Rookery's own methods that honour `Idempotency-Key`. In the Yandex API, every method that returns an operation does.
-const IDEMPOTENT_METHODS: [&str; 7] = [
+const IDEMPOTENT_METHODS: [&str; 8] = [
+    "rookery.devices.v1.CommandService.Call",
     "rookery.devices.v1.CommandService.Send",
     "rookery.devices.v1.CredentialService.DisableDevice",
     "rookery.devices.v1.CredentialService.EnableDevice",
