@@ -107,7 +107,7 @@ mod tests {
                 "republish.topic: \"${clientid}\" is literal text",
             ),
             ("to_unix(text, 'Etc/GMT+8') > 0", "'a'", "\"Etc/GMT+8\" means UTC-08"),
-            ("true", "parse_time(text, 'CET+1')", "\"CET+1\" means UTC-01"),
+            ("parse_time(text, 'CET+1') != ''", "'a'", "\"CET+1\" means UTC-01"),
             ("true", "'up/' + device['name']", "a broker namespace has no devices"),
         ] {
             let found = warnings(when, topic);
@@ -131,7 +131,8 @@ mod tests {
     fn expressions_that_work_cause_no_warning() {
         for (when, topic) in [
             ("json.payload.celsius > 30 && json.device.name != ''", "'up/' + levels[1]"),
-            ("to_unix(text, 'UTC+8') > to_unix(text, 'CST-8')", "parse_time(text, '+08:00')"),
+            ("to_unix(text, 'UTC+8') > to_unix(text, 'CST-8')", "'a'"),
+            ("parse_time(text, '+08:00') != ''", "'a'"),
             ("payload.size() > 0 && text.contains('${a}')", "'price/$/' + '${'"),
             ("properties.name == device.labels.name && 'a' in levels", "topic + '/copy'"),
         ] {
