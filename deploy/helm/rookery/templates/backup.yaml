@@ -57,6 +57,8 @@ spec:
         rules:
           - action: FailJob
             onExitCodes: {containerName: backup, operator: In, values: [4]}
+            # The schema of Kubernetes 1.27 requires this field.
+            onPodConditions: []
       activeDeadlineSeconds: 3600
       template: {{- include "rookery.backupPod" (dict "root" . "restartPolicy" "Never" "queues" .Values.backup.queues) | nindent 8 }}
 {{- $isScheduled := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" $full) }}
