@@ -1,7 +1,7 @@
 //! `rookery.admin.v1.AuditService`.
 //!
 //! Pagination is by time, newest first, so new records do not shift pages. Nodes are asked only for their newest
-//! records before a given time, a query that earlier releases also support.
+//! records before a given time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ use crate::api::validate::FieldViolation;
 const IDS_PER_NAME_MAX: usize = 4;
 /// Extra records to request in the first round, because records at either end of a page may share a timestamp.
 const SPARE_RECORDS: usize = 16;
-/// Records to request in later rounds, if the page is not full yet, for example because a node ignores a filter.
+/// Records to request in later rounds, if the page is not full yet, because many records share a timestamp.
 const FURTHER_RECORDS: usize = 2000;
 /// Maximum query rounds per page. After that, a short page is returned with a token to continue.
 const ROUNDS_MAX: usize = 4;
@@ -214,18 +214,17 @@ fn with_ids(request: &pb::ListAuditRecordsRequest, catalog: &Catalog) -> Vec<pb:
 mod tests {
     use super::*;
 
-    /// The log of a node, oldest first: `count` records, of which `per_time` share a time. One in `failing` has failed.
-    fn log(count: u64, per_time: u64, failing: u64) -> Vec<pb::AuditRecord> {
+    /// The log of a node, oldest first: `count` records, of which `per_time` share a time.
+    fn log(count: u64, per_time: u64) -> Vec<pb::AuditRecord> {
         let record = |number: u64| pb::AuditRecord {
             at: Some(timestamp(Timestamp::from_nanoseconds(1000 + number / per_time))),
             request_id: number.to_string(),
-            code: if number.is_multiple_of(failing) { 7 } else { 0 },
             ..pb::AuditRecord::default()
         };
         (0..count).map(record).collect()
     }
 
-    /// Fetches all pages from simulated nodes that filter only by time.
+    /// Fetches all pages from simulated nodes.
     fn pages(
         logs: &[Vec<pb::AuditRecord>],
         mut request: pb::ListAuditRecordsRequest,
@@ -258,7 +257,7 @@ mod tests {
 
     #[test]
     fn pages_list_each_record_once_despite_equal_timestamps() {
-        let logs = [log(100, 1, 2), log(90, 3, 2), log(80, 40, 2), Vec::new()];
+        let logs = [log(100, 1), log(90, 3), log(80, 40), Vec::new()];
         for limit in [7, 90, 270, 1000] {
             let pages = pages(&logs, pb::ListAuditRecordsRequest { limit, ..Default::default() });
             assert_eq!(pages.len(), 270_usize.div_ceil(limit as usize), "all but the last are full");
@@ -269,17 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn records_from_older_nodes_are_filtered_without_gaps() {
-        let request = pb::ListAuditRecordsRequest { failed: true, limit: 5, ..Default::default() };
-        let all = pages(&[log(15_000, 1, 7000), log(10, 1, 2)], request).concat();
-        assert_eq!((all.len(), distinct(&all)), (8, 8));
-    }
-
-    #[test]
     fn a_stalled_clock_does_not_hide_older_records() {
-        let mut stuck = log(3000, 1, 3000);
+        let mut stuck = log(3000, 1);
         stuck[1..].iter_mut().for_each(|it| it.at = Some(timestamp(Timestamp::from_nanoseconds(5000))));
-        let request = pb::ListAuditRecordsRequest { failed: true, ..Default::default() };
-        assert_eq!(pages(&[stuck], request).concat().len(), 1);
+        let all = pages(&[stuck], pb::ListAuditRecordsRequest::default()).concat();
+        assert_eq!(all.last().map(|it| it.request_id.as_str()), Some("0"));
     }
 }
