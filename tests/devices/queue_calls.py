@@ -25,7 +25,8 @@ class QueueFleet(Fleet):
             self.limit(limits)
 
     def limit(self, limits):
-        self.node.run("registry", "update", "--id", REGISTRY, "--device-queue", limits, "--backend-queue", limits)
+        flags = ("--device-queue", limits, "--backend-queue", limits, "--discard")
+        self.node.run("registry", "update", "--id", REGISTRY, *flags)
 
     def backend(self, client_id, version=3, node=None, **limits):
         return persistent_client(node or self.node, REGISTRY, client_id, version, **limits)

@@ -23,7 +23,7 @@ sys.path[:0] = [str(TESTS / it) for it in ("load", "harness/python", "outputs")]
 
 import grpc
 import raw_mqtt
-from clients import PASSWORD
+from clients import PASSWORD  # type: ignore[attr-defined]  # mypy finds the directory tests/clients.
 from devices.bench import populate
 from nodes import TOKEN, Node, cluster
 from plant import Plant

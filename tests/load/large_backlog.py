@@ -23,7 +23,7 @@ from pathlib import Path
 TESTS = Path(__file__).resolve().parents[1]
 sys.path += [str(TESTS / it) for it in ("harness/python", "outputs", "devices")]
 
-from clients import PASSWORD
+from clients import PASSWORD  # type: ignore[attr-defined]  # mypy finds the directory tests/clients.
 from nodes import Node, cluster, until_whole
 from raw_client import RawClient
 from raw_mqtt import PUBACK, PUBLISH, puback
@@ -74,12 +74,12 @@ class Meter:
         subprocess.run(command, env=node.variables(), stdout=subprocess.DEVNULL, timeout=self.patience_s, check=True)
 
 
-class CountingTarget(Receiver):
+class CountingTarget:
     """Counts the lines of the batches instead of keeping them."""
 
     def __init__(self, stage: Stage) -> None:
         self.lines: list[int] = []
-        super().__init__(stage, self.count)
+        self.receiver = Receiver(stage, self.count)
 
     def count(self, request: Request) -> int:
         self.lines.append(len(request.body.splitlines()))
@@ -111,7 +111,7 @@ def measure(stage: Stage, gigabytes: float, payload_bytes: int) -> bool:
     first, count = nodes[0], int(gigabytes * 1e9) // payload_bytes
     first.run("broker", "create", "bus", "--id", "bus", "--password", PASSWORD)
     output = "/rookery/v1/spaces/bus/outputs/archive"
-    same(first.rest("PUT", output, target.output({"body": "lines"}))[0], 200)
+    same(first.rest("PUT", output, target.receiver.output({"body": "lines"}))[0], 200)
     first.run("output", "pause", "archive")
     RawClient.connected(first, "bus", "recorder", is_kept=True).subscribe(TOPIC).leave()
     until_whole(nodes)

@@ -226,7 +226,8 @@ fn with_named_device(mut client: pb::RefusedClient, catalog: &Catalog) -> pb::Re
     client
 }
 
-/// Adds the details of the client's certificate, the registry whose CA signed it, and its removal from one of `folders`.
+/// Adds the details of the client's certificate, the registry whose CA signed it, and its removal from one of
+/// `folders`.
 fn with_details(
     client: pb::RefusedClient,
     folders: &BTreeSet<&FolderId>,

@@ -236,8 +236,8 @@ struct SpooledBy<'a> {
     client_id: &'a str,
 }
 
-/// The commands that add a message to its queues in this partition, if it has any here. `unpromised_in` is the space of a
-/// message that full outputs may drop.
+/// The commands that add a message to its queues in this partition, if it has any here. `unpromised_in` is the space of
+/// a message that full outputs may drop.
 fn append(
     copies: &[QueueCopy],
     from: SpooledBy<'_>,

@@ -70,8 +70,8 @@ pub(super) struct LeaderTurn<'a> {
     pub(super) actions: &'a mut dyn PartitionActions,
     /// A catalog view shared by all leaders, created on first use.
     pub(super) catalog: &'a OnceCell<Catalog>,
-    /// The limits that are below the ceiling of their queue's policy: because its space is short of disk, or because the
-    /// queues of a shared subscription or an output on this node together exceed their limit.
+    /// The limits that are below the ceiling of their queue's policy: because its space is short of disk, or because
+    /// the queues of a shared subscription or an output on this node together exceed their limit.
     pub(super) lowered_limits: &'a BTreeMap<QueueId, QueueLimits>,
     /// The shared subscriptions and dead-letter queues that keep too many acknowledged messages on this node's disk.
     pub(super) pinned_groups: &'a BTreeSet<QueueId>,
