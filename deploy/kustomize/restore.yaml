@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.11.0
   annotations:
-    rookery/checksum: ac6e628e5f405ba6
+    rookery/checksum: 58aad1fa2bc04cff
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6
