@@ -136,7 +136,7 @@ fn commands_wait_and_are_replaced_listed_and_canceled() {
     assert_eq!(waited.status.code(), Some(1));
     assert!(
         text(&waited.stdout).starts_with("status: waiting\n")
-            && text(&waited.stderr).contains("not finished")
+            && text(&waited.stderr).contains("is still pending")
     );
     assert!(folder.run(&["command", "cancel", "pump", &second]).starts_with("status: canceled\n"));
     assert!(folder.fail(&["command", "cancel", "pump", &second]).contains("FAILED_PRECONDITION"));

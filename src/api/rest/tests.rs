@@ -64,7 +64,7 @@ fn parameters_that_cannot_be_understood_are_named() {
         ("/iot-devices/v1/devices?registry=a", "registry: is not a parameter of this method"),
         ("/iot-devices/v1/devices?registryId=a&registryId=b", "registryId: must be given only once"),
         ("/iot-devices/v1/devices?registryId=%FF", "registryId: must be UTF-8"),
-        ("/iot-devices/v1/devices?pageSize=many", "pageSize: invalid digit found in string"),
+        ("/iot-devices/v1/devices?pageSize=many", "pageSize: must be a whole number"),
         ("/rookery/v1/connectionLogs/a?since.x=1", "since.x: is not a parameter of this method"),
     ];
     for (path, expected) in cases {

@@ -339,7 +339,7 @@ def deleting_a_device(stage):
     command = fleet.send(b"x" * 64 * KIB)
     fleet.api.call("DELETE", f"{YANDEX}/devices/d1")
     fleet.api.refused(NOT_FOUND, "GET", path_of(command))
-    fleet.change()
+    fleet.change("--restore-revoked")
     same(fleet.commands(), [])
     fleet.send(b"y" * 64 * KIB)
     fleet.listener().until_got(b"y" * 64 * KIB)
