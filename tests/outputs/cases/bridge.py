@@ -95,7 +95,7 @@ def remote_without_mqtt_5(stage, mosquitto):
 def shared_subscription(stage, mosquitto):
     """Its messages used to be discarded. Those queued for a filter that was removed still are, and are counted."""
     plant = Plant(stage)
-    plant.apply(out=mosquitto.output(receive=["$share/sites/devices/+/commands", "old"]) | {"topics": []})
+    plant.apply(out=mosquitto.output(receive=["$share/sites/$devices/+/commands", "old"]) | {"topics": []})
     device = plant.client().subscribe("$devices/d1/commands")
     until_subscribed(mosquitto.centre, device, "site/devices/d1/commands")
     pause(plant, mosquitto)
