@@ -55,7 +55,9 @@ fn an_import_that_admits_more_writes_only_its_report() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, content: &str| fs::write(folder.path().join(name), content).unwrap();
     write("users.csv", "id,banned\nmeter,no\nstolen,yes\n");
-    write("passwd", "meter:unusable\n");
+    let hash = "$7$101$IgM73Ov+X2GyYJJm$D8/95J4Dq+4+IAT/EUCzufZAAJp3kcxqqUtH\
+                f+iiq+vlGEHHMqMp4ZLeiz4xQ8nzOn5k5hIFjUMa7dOszp/W0A==";
+    write("passwd", &format!("meter:{hash}\n"));
     let strict =
         "password_file passwd\nlistener 8883\ncertfile a\nkeyfile b\ncafile c\nrequire_certificate true\n";
     write("strict.conf", strict);

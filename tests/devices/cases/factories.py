@@ -55,7 +55,8 @@ def name_fields_and_patterns(stage):
     }
     cas = {name: authority(stage, f"CA {name}") for name in rules}
     for name, (field, pattern, _) in rules.items():
-        flags = ["--certificate-file", cas[name].file, "--admit=any", "--name-from", field, "--name-pattern", pattern]
+        flags = ["--certificate-file", cas[name].file, "--admit=any", "--name-from", field]
+        flags += ["--name-pattern", pattern] if pattern else []
         fleet.node.run("registry", "authority", "add", name, "--registry-name", "plant", *flags)
     assert "([0-9A-F]+) ATECC" in fleet.node.run("registry", "authority", "list", "plant")
 
