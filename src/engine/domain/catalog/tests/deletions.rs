@@ -82,15 +82,15 @@ fn what_was_pruned_comes_back_without_what_was_deleted() {
         if has_ca {
             fixture.apply(add_authority("r")).expect("a first CA");
         }
-        for (id, number) in [("rotated", 1), ("dropped", 2), ("leaked", 3), ("repaired", 4)] {
+        for (id, number) in [("rotated", 1), ("dropped", 2), ("d-leaked", 3), ("repaired", 4)] {
             make(&mut fixture, with_id(id, pump(id, number)));
         }
         fixture.done(delete("repaired"));
         expire_history(&mut fixture);
         make(&mut fixture, with_id("repaired", pump("repaired", 4)));
         make(&mut fixture, pruning(put::device("rotated")));
-        fixture.done(delete_password("leaked"));
-        for id in ["dropped", "leaked", "repaired"] {
+        fixture.done(delete_password("d-leaked"));
+        for id in ["dropped", "d-leaked", "repaired"] {
             fixture.done(Change::PruneDevice { id: DeviceId::new(id) });
         }
         assert_deleted(
@@ -98,7 +98,7 @@ fn what_was_pruned_comes_back_without_what_was_deleted() {
             &[
                 (pump("rotated", 1), &[]),
                 (pump("dropped", 2), &[]),
-                (pump("leaked", 3), &[the_password()]),
+                (pump("d-leaked", 3), &[the_password()]),
                 (pump("repaired", 4), &[]),
             ],
         );
