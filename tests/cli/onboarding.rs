@@ -31,8 +31,9 @@ fn an_authority_onboards_refuses_with_a_remedy_and_is_removed() {
     let table = folder.run(&["refused", "--limit", "1000"]);
     let rows = cells(&table);
     let row = rows.iter().find(|row| row.contains(&field(client, "fingerprint").as_str())).unwrap();
-    assert_eq!(rows[0][8..], ["CODE", "COMMON NAME", "REMEDY"]);
-    assert_eq!(row[8..], ["refused-not-listed", "localhost", &field(client, "remedy")]);
+    // The clients of other tests on this node can add the optional column NAME.
+    assert_eq!(rows[0][8..11], ["CODE", "COMMON NAME", "REMEDY"]);
+    assert_eq!(row[8..11], ["refused-not-listed", "localhost", &field(client, "remedy")]);
 
     assert_eq!(of_plant(&["authority", "remove", "factory"]), "");
     assert_eq!(of_plant(&["authority", "list", "--format", "json"]), "[]\n");
