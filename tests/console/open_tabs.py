@@ -116,9 +116,10 @@ def selection_warnings(browser):
     browser.press("Edit config")
     browser.write("Merge patch", '{"firmware": "2.2"}')
     browser.click("dialog [type=submit]")
+    # The newer change wins. The rollout counts these devices as skipped only once they connect.
+    browser.named("button", "Done")
+    assert "overwrite" not in text_of(browser, "dialog")
     browser.press("Done")
-    visit(browser, "devices?where=rollout(%22firmware%22)==%22skipped%22")
-    browser.says("2 devices")
 
 
 def links(city, browser):
