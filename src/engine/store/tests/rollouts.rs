@@ -35,7 +35,7 @@ fn history(name: &str, spec: RolloutSpec, start: DeviceStart) -> Vec<Command> {
         RolloutAction::Create(Box::new(Rollout::new(9, registry.clone(), name.into(), spec, NOW))),
         RolloutAction::Steps { id: 9, steps },
         RolloutAction::Resume { accept_failures: true },
-        RolloutAction::Approve { wave: 2 },
+        RolloutAction::Approve { wave: 0 },
         RolloutAction::Pause,
         RolloutAction::Cancel,
     ];
