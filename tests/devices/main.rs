@@ -83,12 +83,7 @@ cases!(owners {
 
 cases!(random_permissions { usual_thresholds, tiny_thresholds, imports_behave_as_mosquitto });
 
-cases!(silent_after {
-    through_the_api,
-    restart_and_restore,
-    the_role_is_stored,
-    the_previous_cli_keeps_the_setting
-});
+cases!(silent_after { through_the_api, restart_and_restore, the_previous_cli_keeps_the_setting });
 
 cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 
@@ -370,6 +365,7 @@ cases!(reader {
     only_its_folder,
     live_views_consume_nothing,
     command_line,
+    the_role_is_stored,
     the_previous_cli_gains_nothing,
 });
 

@@ -166,7 +166,7 @@ mod tests {
         file.as_file().set_len(1 << 40).unwrap();
         let error = read(file.path(), 1 << 39, None).unwrap_err();
         assert_eq!(error.to_string(), "must have at most 524288 MiB");
-        file.as_file().set_len(20_000).unwrap();
+        std::fs::write(file.path(), "x".repeat(20_000)).unwrap();
         assert_eq!(read(file.path(), 20_000, None).unwrap().len(), 20_000);
         assert_eq!(read_stream(io::repeat(b'x').take(20_000), 20_000, None).unwrap().len(), 20_000);
         assert!(read_stream(io::repeat(b'x'), 20_000, None).is_err());

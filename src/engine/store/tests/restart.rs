@@ -13,6 +13,7 @@ use super::sample;
 use crate::domain::catalog::{
     Catalog, Event, IdempotencyKey, OperationMetadata, Record, Rejection, TokenCondition,
 };
+use crate::domain::quota::CatalogLimits;
 use crate::domain::token::Role;
 use crate::store::hashing::state_hash;
 use crate::store::replica::CatalogReplica;
@@ -78,21 +79,26 @@ fn without_epochs(catalog: &CatalogHandle) -> [u8; 32] {
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_acknowledged_is_there_after_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (store, first) = start(directory.path()).await;
+    let start_without_ticks = |limits| {
+        let mut options = StoreOptions::new(directory.path(), "test");
+        options.node.reserve_bytes = Some(0);
+        options.limits = limits;
+        // A tick would expire the sample's old operations at any moment.
+        options.waits_for_time = true;
+        start_with(options)
+    };
+    let (store, first) = start_without_ticks(CatalogLimits::default()).await;
     fill(&store.catalog()).await;
     let before = without_epochs(&store.catalog());
     store.shutdown().await;
 
-    let (store, second) = start(directory.path()).await;
+    let (store, second) = start_without_ticks(CatalogLimits::default()).await;
     assert_ne!(store.catalog().view().limits(), &sample::state().limits().clone(), "configured limits win");
     let replayed = second.events.lock().clone();
     assert_eq!(replayed, *first.events.lock(), "the log tells the same story again");
     store.shutdown().await;
 
-    let mut options = StoreOptions::new(directory.path(), "test");
-    options.node.reserve_bytes = Some(0);
-    options.limits = sample::limits();
-    let (store, _) = start_with(options).await;
+    let (store, _) = start_without_ticks(sample::limits()).await;
     let after = without_epochs(&store.catalog());
     assert_eq!(after, before, "the same state but for the limits in between");
     store.shutdown().await;
