@@ -195,7 +195,7 @@ impl TwinApi {
         let patches = self.backend.catalog.read(|catalog| change.open_patches(catalog));
         let bytes = patches.iter().map(|it| change.patch_of(it).map_or(0, str::len)).sum();
         let with_override = move |it: Arc<Rollout>| change.override_of(&it).map(|found| (it, found));
-        Ok(convert(bytes, move || patches.into_iter().filter_map(with_override).collect()).await?)
+        convert(bytes, move || patches.into_iter().filter_map(with_override).collect()).await
     }
 
     /// The rivals that will undo a part of a change, because the cluster's format cannot record the override.
