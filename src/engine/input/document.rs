@@ -68,6 +68,9 @@ pub enum NoDocument {
     /// Gzip.
     #[error("is compressed with gzip: unpack it")]
     Compressed,
+    /// Text that was copied from Markdown. In a table, the closing fence would become a row.
+    #[error("begins with a Markdown code fence: remove the lines with ```")]
+    Fenced,
 }
 
 /// Reads and decodes a file. `encoding` applies only if the file is not UTF-8 and has no byte-order mark, so one fleet
@@ -106,6 +109,9 @@ pub fn decode(
         NotText::NotUtf8 { line } => NoDocument::NotUtf8 { line },
         error => NoDocument::Text(error),
     })?;
+    if text.trim_start().starts_with("```") {
+        return Err(NoDocument::Fenced);
+    }
     // Spreadsheets on a Mac may end lines with CR alone.
     if !text.contains('\n') && text.contains('\r') {
         text = Zeroizing::new(text.replace('\r', "\n"));
@@ -152,6 +158,11 @@ mod tests {
             Err(NoDocument::Text(NotText::Damaged { encoding: "UTF-16LE" }))
         );
         assert_eq!(decoded(b"PK\x03\x04\x14\0", Some("cp1252")), Err(NoDocument::Workbook));
+    }
+
+    #[test]
+    fn a_code_fence_is_rejected() {
+        assert_eq!(decoded(b"```csv\nname\npump-1\n```\n", None), Err(NoDocument::Fenced));
     }
 
     #[test]
