@@ -28,7 +28,8 @@ export function openCallDialog(path, describe, store) {
         const storeInstead = () => store({ ...request, expectReply: Boolean(expectReply) }).then(close);
         if (error.reason === 'NOT_SENT') {
           const button = make('button.button', { onclick: performing(storeInstead, trouble) }, t('call.store'));
-          fill(outcome, make('p.warning', t(`call.not_sent.${error.metadata.cause}`)), button, trouble);
+          const cause = make('p.warning', t(`call.not_sent.${error.metadata.cause}`));
+          fill(outcome, make('div.stack.tight', cause, button, trouble));
         } else if (error.reason === 'NO_REPLY') {
           fill(outcome, make('p.warning', t('call.no_reply')));
         } else {
