@@ -38,8 +38,8 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The faults of an untimed run, or the first `ROOKERY_CLUSTER_BASIC_FAULTS` of them. They hit the catalog's leader.
 const BASIC_FAULTS: &[Sickness] = &[
-    Sickness::Clock(YEAR_S),
     Sickness::Disk(DiskFault { operation: Operation::Fsync, effect: Effect::Hangs, path: ALL_STORAGE }),
+    Sickness::Clock(YEAR_S),
     Sickness::BrokenLink,
     Sickness::CrowdedDisk,
     Sickness::BootsInThePast(u64::MAX),
