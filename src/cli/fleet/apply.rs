@@ -74,7 +74,7 @@ impl CommandContext {
         };
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
         // The previous release prunes the kinds that the file omits, too.
-        if arguments.prune && planned.removes_anything() && objects.iter().any(Object::omits_prunable_kind) {
+        if arguments.prune && planned.removes_omitted_kind(&objects) {
             self.client.require_feature(Feature::PARTIAL_PRUNING).await?;
         }
         replaced.add_to(&mut planned);

@@ -58,12 +58,38 @@ impl ApplyResults {
         self.changes.iter().filter(|answer| answer.change == change).count()
     }
 
-    /// Whether a resource or a credential is removed.
-    pub(super) fn removes_anything(&self) -> bool {
-        let is_credential = |it: &String| {
-            it.ends_with(" removed") && (it.starts_with("password ") || it.starts_with("certificate "))
-        };
-        self.changes.iter().any(|it| it.change == Change::Delete || it.details.iter().any(is_credential))
+    /// Whether the plan may remove an item of a kind that the item's owner does not list.
+    pub(super) fn removes_omitted_kind(&self, objects: &[Object]) -> bool {
+        let mut spaces = Vec::new();
+        for (index, object) in objects.iter().enumerate() {
+            match object.message.other() {
+                Some(Message::Registry(it)) => spaces.push((index, it.name.as_str(), Some(it))),
+                Some(Message::Broker(it)) => spaces.push((index, it.name.as_str(), None)),
+                _ => {}
+            }
+        }
+        self.changes.iter().any(|change| match change.object {
+            Some(index) => {
+                let removes = |kind: &str| {
+                    change.details.iter().any(|it| it.starts_with(kind) && it.ends_with(" removed"))
+                };
+                let owner = spaces[..spaces.partition_point(|it| it.0 <= index)].last();
+                let omits_passwords = owner.and_then(|it| it.2).is_some_and(|it| it.omits_passwords);
+                let scope = objects[index].prune_scope;
+                (!scope.certificates && removes("certificate "))
+                    || ((!scope.passwords || omits_passwords) && removes("password "))
+            }
+            // The plan gives the owner's name, which an entry with only an ID may have.
+            None => spaces.iter().any(|&(index, name, registry)| {
+                let scope = objects[index].prune_scope;
+                let omits_kind = match change.kind.as_str() {
+                    "device" => registry.is_some() && !scope.devices,
+                    "output" => !scope.outputs,
+                    _ => false,
+                };
+                omits_kind && (name.is_empty() || change.name.split('/').next() == Some(name))
+            }),
+        })
     }
 }
 

@@ -40,19 +40,6 @@ pub(super) fn of_imported_device(source: &ImportSource) -> pb::PruneScope {
 }
 
 impl Object {
-    /// Whether `--prune` must spare a kind of item that this object can have.
-    pub fn omits_prunable_kind(&self) -> bool {
-        let pb::PruneScope { devices, outputs, certificates, passwords } = self.prune_scope;
-        match self.message.other() {
-            Some(Message::Registry(it)) => {
-                it.omits_passwords || !(devices && outputs && certificates && passwords)
-            }
-            Some(Message::Broker(_)) => !(outputs && certificates && passwords),
-            Some(_) => false,
-            None => !(certificates && passwords),
-        }
-    }
-
     /// Whether the object states a queue limit of `auto`.
     pub fn has_auto_limit(&self) -> bool {
         let (device_queue, backend_queue) = match self.message.other() {
