@@ -12,25 +12,31 @@ from stage import same, until
 from swarm import cheap_password
 
 STATES = "$devices/+/state"
+CREATED_AT_ONCE = 20_000
 REPORTED_AT_ONCE = 250
+MESSAGES_AT_ONCE = 20
 
 
 def fleet_with_states(stage, count, **settings):
     """The gateway d1 reports the state 0 for each of its meters."""
     fleet, meters = Fleet(stage, Node(stage, settings=settings).up()), [f"m{it:06}" for it in range(count)]
-    table = stage.file("meters.csv", "id,name,label.hub\n" + "".join(f"{it},{it},d1\n" for it in meters))
-    fleet.registry |= {"devices_from": [str(table)], "rules": [{"publish": ["up"]}]}
     child = {"name": "item", "topic": "state", "via": "hub={id}", "payload": "json.state"}
-    fleet.apply(out={"topics": ["up"], "each": "json.meters", "child": child})
+    for first in range(0, count, CREATED_AT_ONCE):
+        rows = "".join(f"{it},{it},d1\n" for it in meters[first : first + CREATED_AT_ONCE])
+        table = stage.file("meters.csv", "id,name,label.hub\n" + rows)
+        fleet.registry |= {"devices_from": [str(table)], "rules": [{"publish": ["up"]}]}
+        fleet.apply(out={"topics": ["up"], "each": "json.meters", "child": child})
     report(fleet, meters, 0)
     return fleet, meters
 
 
 def report(fleet, meters, state):
-    for start in range(0, len(meters), REPORTED_AT_ONCE):
-        sent = fleet.status()["sent"]
-        fleet.client().publish({"meters": meters[start : start + REPORTED_AT_ONCE], "state": state}, topic="up")
-        fleet.until_status(sent=sent + 1, dead=0)
+    starts = range(0, len(meters), REPORTED_AT_ONCE)
+    messages = [{"meters": meters[it : it + REPORTED_AT_ONCE], "state": state} for it in starts]
+    for first in range(0, len(messages), MESSAGES_AT_ONCE):
+        sent, batch = fleet.status()["sent"], messages[first : first + MESSAGES_AT_ONCE]
+        fleet.client().publish(*batch, topic="up")
+        fleet.until_status(sent=sent + len(batch), dead=0)
 
 
 def receive(client, count):
