@@ -87,7 +87,7 @@ def in_fleet_files(stage):
 def the_previous_cli_keeps_both_settings(stage):
     fleet, _ = strict_fleet(stage)
     exported = fleet.previous_cli("export")
-    assert "strict" not in exported
+    assert "strict: true" in exported
     fleet.previous_cli("apply", "-f", stage.file("exported.yaml", exported.replace("6000", "50")), "--prune")
     same(fleet.api.get(AUTHORITIES)["authorities"][0]["perMinute"], 50)
     assert is_strict(fleet) and fleet.node.json("registry", "get", "plant")["disconnect_expired_certificates"]

@@ -45,8 +45,10 @@ def resources(stage):
         return [*f"{command} {RESOURCES[command]}".format(**folder.values).split(), "--folder-id", "staging"]
 
     for command in RESOURCES:
-        assert "selected folder" not in node.run(*arguments(command, staging))
-        assert node.attempt(*arguments(command, staging)).returncode in (0, 1)
+        # The device is offline, so a call is not sent.
+        code = 4 if command == "command call" else 0
+        assert "selected folder" not in node.run(*arguments(command, staging), code=code)
+        assert node.attempt(*arguments(command, staging)).returncode in (code, 1)
     same(staging.run("registry list") + staging.run("broker list"), [])
 
     # Staging is empty now, so every name resolves to production's resource.
