@@ -385,7 +385,9 @@ pub fn registry_to_pb(
         backend_queue: Some(limits_to_pb(registry.attributes.sessions.backend_queue)),
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: Some(registry.attributes.sessions.reject_expired_certificates),
-        disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates),
+        // Turning off the setting that it needs turns it off too.
+        disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates)
+            .filter(|_| registry.attributes.sessions.reject_expired_certificates),
         omits_passwords,
         // Without the key, `apply` keeps these labels too.
         kept_labels: (1..=LABELS_MAX)
