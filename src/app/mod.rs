@@ -431,8 +431,8 @@ fn watch(
     );
     service.spawn(task::essential("fair shares", Arc::clone(&conditions.sharing).watch_shares()).boxed());
     let pacing =
-        Arc::clone(&environment.spaces.spool_pacing).watch_partitions(store.catalog(), store.queues());
-    service.spawn(task::essential("spool pacing", pacing).boxed());
+        Arc::clone(&environment.spaces.store_pacing).watch_partitions(store.catalog(), store.queues());
+    service.spawn(task::essential("store windows", pacing).boxed());
     let trimming = monitor::history_trimming::run(Arc::clone(store), Arc::clone(&conditions.sharing));
     service.spawn(task::optional("history trimming", trimming).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());

@@ -1,6 +1,6 @@
 //! The notice about a spool that the partitions do not keep up with.
 
-use rookery_engine::actors::spool_pacing::{SpoolLag, SpoolPacing};
+use rookery_engine::actors::store_pacing::{SpoolLag, StorePacing};
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::stamp::Stamp;
@@ -10,7 +10,7 @@ use super::kind::WarningKind;
 use super::set::{Affected, WarningSet};
 
 /// Adds the largest user of a lagging spool. All nodes have the same spool, so only one of them should call this.
-pub fn add_lag(notices: &mut WarningSet<'_>, catalog: &Catalog, pacing: &SpoolPacing) {
+pub fn add_lag(notices: &mut WarningSet<'_>, catalog: &Catalog, pacing: &StorePacing) {
     let items = catalog.spool_after(Stamp::default()).map(|(_, item)| &**item);
     if let Some(SpoolLag { seconds, largest_user, messages }) = pacing.lag(items, clock::now())
         && let Some(owner) = catalog.principal(largest_user.as_str())

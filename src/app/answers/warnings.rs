@@ -32,7 +32,7 @@ pub fn collect(
     dropped::add_deliveries(&mut notices, &catalog, &environment.event_log.dropped_deliveries);
     dropped::add_unstored(&mut notices, &catalog, &environment.spaces);
     if catalog.epochs().next().map(|(node, _)| node) == environment.own_node.get() {
-        spool::add_lag(&mut notices, &catalog, &environment.spaces.spool_pacing);
+        spool::add_lag(&mut notices, &catalog, &environment.spaces.store_pacing);
     }
     name_conflicts(store, &mut warnings, &mut notices);
     if let Some(detail) = drain.rate_shortfall() {

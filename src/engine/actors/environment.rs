@@ -26,7 +26,6 @@ use crate::actors::session::quota_disconnects::QuotaDisconnects;
 use crate::actors::shard::Shards;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
-use crate::actors::store_pacing::StorePacing;
 use crate::budget::MemoryBudget;
 use crate::domain::catalog::BackfillSettings;
 use crate::domain::principal::Principal;
@@ -159,8 +158,6 @@ pub struct Environment {
     pub quota_disconnects: Arc<QuotaDisconnects>,
     /// Backpressure for publishers of commands.
     pub mailbox_pacing: Arc<MailboxPacing>,
-    /// Backpressure for publishers of stored messages.
-    pub store_pacing: Arc<StorePacing>,
     /// Limits what is read from paused publishers.
     pub read_ahead: Arc<ReadAheadPool>,
     /// The unhandled messages of clients that have left.
@@ -225,7 +222,6 @@ impl Environment {
             session_leases,
             quota_disconnects: Arc::default(),
             mailbox_pacing: Arc::default(),
-            store_pacing: Arc::default(),
             read_ahead: Arc::default(),
             remainders: Arc::default(),
             subscribe_times: Histogram::default(),

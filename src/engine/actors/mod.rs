@@ -11,8 +11,8 @@
 //!
 //! [`publisher`] publishes on behalf of the API. [`refusal`] and [`close`] define why messages are rejected and
 //! connections closed. [`mailbox_pacing`] slows publishers of commands down to the speed of the device, and
-//! [`store_pacing`] slows publishers of stored messages down to that of the log, and [`spool_pacing`] to that of the
-//! partitions. Meanwhile, they are [`read_ahead`], and [`remainders`] keeps the order for those that have left.
+//! [`store_pacing`] slows publishers of stored messages down to that of the log and the partitions.
+//! Meanwhile, they are [`read_ahead`], and [`remainders`] keeps the order for those that have left.
 //! [`memory_control`] renews the memory budget. [`client_trace`] records the packets of selected clients.
 //! [`revoking_issuer`] checks a certificate against the CRLs, for sessions and shards.
 //!
@@ -27,6 +27,7 @@
 pub mod address;
 pub mod close;
 pub mod revoking_issuer;
+pub mod store_pacing;
 
 // Subscribers.
 pub mod space;
@@ -42,8 +43,6 @@ pub mod remainders;
 pub mod read_ahead;
 
 pub mod shard;
-pub mod spool_pacing;
-pub mod store_pacing;
 
 pub mod memory_control;
 

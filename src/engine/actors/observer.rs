@@ -163,7 +163,7 @@ impl ApplyObserver for Observer {
             Event::Lifecycle { event, misses_queues } => self.lifecycle(catalog, event, *misses_queues),
             Event::PlacementChanged => self.queues.placement_changed(),
             Event::Spooled => self.queues.spool_grew(),
-            Event::SpoolTaken => self.spaces.spool_pacing.note_progress(catalog),
+            Event::SpoolTaken => self.spaces.store_pacing.note_progress(catalog),
             Event::SessionSettingsChanged { space } => {
                 // Routes cache the mailbox setting, so invalidate them.
                 self.spaces.space(space).names_changed();
@@ -237,7 +237,7 @@ impl Observer {
         let (route, queues) = lookup::matching_here(&space, topic, is_queued, catalog);
         // All outputs together get one append, so matching their topics would not be worth the lock's time.
         if is_stored && (queues > 0 || catalog.outputs_of(&space.id).next().is_some()) {
-            self.spaces.spool_pacing.note_spooled(
+            self.spaces.store_pacing.note_spooled(
                 &space.id,
                 catalog.stamp(),
                 queues.max(1),

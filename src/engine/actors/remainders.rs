@@ -12,13 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rookery_thresholds::Threshold;
 
+use crate::actors::store_pacing::Resume;
 use crate::domain::principal::Principal;
 
 /// A remainder with more topics makes its username wait on all topics.
 const TOPICS_MAX: Threshold = Threshold::new(100_000, 64);
-
-/// Wakes a connection that waits for a remainder.
-pub type Resume = Box<dyn FnOnce() + Send>;
 
 /// The remainders of this node.
 #[derive(Default)]

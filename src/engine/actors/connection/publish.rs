@@ -14,7 +14,7 @@ use crate::actors::environment::Environment;
 use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
 use crate::actors::refusal::MessageRefusal;
-use crate::actors::remainders::{Resume, StoreTurn};
+use crate::actors::remainders::StoreTurn;
 use crate::actors::routing::dispatcher::OwnedMessage;
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
@@ -23,8 +23,7 @@ use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::waiters::ConnectionWork;
 use crate::actors::shard::{Control, ShardState, flusher};
 use crate::actors::space_actor::activity::Activity;
-use crate::actors::spool_pacing::SpoolRequest;
-use crate::actors::store_pacing::{StoreRequest, StoreReservation};
+use crate::actors::store_pacing::{Resume, SpoolRequest, StoreRequest, StoreReservation};
 use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_WORK_BYTES};
 use crate::domain::queue::once::PublishTag;
 use crate::domain::resolve::PublishRefusal;
@@ -290,11 +289,10 @@ impl LiveSession {
             StoreTurn::Later => return Flow::Later(PauseReason::Remainder),
             StoreTurn::Superseded => return Flow::Continue,
         }
-        let spool = route.queued.as_ref().map(|queued| SpoolRequest {
-            pacing: &environment.spaces.spool_pacing,
-            queues: queued.queue_count,
-            payload_bytes: packet.payload.len(),
-        });
+        let spool = route
+            .queued
+            .as_ref()
+            .map(|queued| SpoolRequest { queues: queued.queue_count, payload_bytes: packet.payload.len() });
         let bytes = packet.topic.len() + packet.properties.len() + packet.payload.len();
         let Some(reservation) = self.reserve_in_store_window(environment, shard, slot, bytes, spool) else {
             return Flow::Later(PauseReason::StoreWindow);
@@ -315,7 +313,7 @@ impl LiveSession {
         shard: &ShardState,
         slot: OutboxSlot,
         bytes: usize,
-        spool: Option<SpoolRequest<'_>>,
+        spool: Option<SpoolRequest>,
     ) -> Option<StoreReservation> {
         let request = StoreRequest {
             space: &self.space.id,
@@ -325,7 +323,7 @@ impl LiveSession {
             is_memory_low: environment.catalog.memory().is_low(),
         };
         let reservation =
-            environment.store_pacing.reserve(self.paced.get_or_insert_default(), request, || {
+            environment.spaces.store_pacing.reserve(self.paced.get_or_insert_default(), request, || {
                 let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
                 Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::StoreWindow)))
             });

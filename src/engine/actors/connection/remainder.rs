@@ -102,7 +102,7 @@ impl ConnectionActor {
     /// How much the connection's space can still propose.
     fn spare_bytes(&self) -> usize {
         let Phase::Live(session) = &self.phase else { return 0 };
-        self.environment.store_pacing.spare_bytes(&session.space.id)
+        self.environment.spaces.store_pacing.spare_bytes(&session.space.id)
     }
 
     /// Appends what the transport has received, without waiting. Returns whether the stream has ended.

@@ -107,7 +107,7 @@ counters! {
     counter reads_paused,
     /// Times that a publish, read, write or backlog had to wait for memory.
     counter memory_waits,
-    /// Times that a publisher of stored messages was paused until the log caught up.
+    /// Times that a publisher of stored messages was paused until the log or the queues caught up.
     counter stored_publishes_paused,
     /// Messages put on their way to other nodes, once for each node.
     internal messages_forwarded,

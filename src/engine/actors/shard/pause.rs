@@ -24,7 +24,7 @@ pub enum PauseReason {
     /// A retained message follows others. Ends when their partitions have committed them, the other shard has room, or
     /// the other nodes have acknowledged them.
     EarlierMessages,
-    /// The space has too many stored messages waiting for the log. Ends with the connection's turn.
+    /// The space has too many stored messages waiting for the log or the partitions. Ends with the connection's turn.
     StoreWindow,
     /// A client that has left has an unhandled message for the same topic. Ends when its remainder is proposed.
     Remainder,

@@ -11,7 +11,7 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
 use crate::actors::space::seen::SeenMessages;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
-use crate::actors::spool_pacing::SpoolPacing;
+use crate::actors::store_pacing::StorePacing;
 use crate::domain::catalog::PendingWill;
 use crate::domain::principal::SpaceId;
 use crate::domain::session::ClientName;
@@ -25,8 +25,8 @@ const WILL_BUCKETS: usize = 1024;
 pub struct Spaces {
     /// The shared subscriptions of all spaces.
     pub groups: Arc<LiveSharedSubscriptions>,
-    /// The work that each space owes the partitions.
-    pub spool_pacing: Arc<SpoolPacing>,
+    /// Backpressure for publishers of stored messages.
+    pub store_pacing: Arc<StorePacing>,
     /// Deduplicates persistent sessions' QoS 2 messages for this node's subscribers.
     pub seen: SeenMessages,
     /// As `seen`, for the messages that this node assigns to shared subscriptions without queues.
@@ -49,7 +49,7 @@ impl Spaces {
         let (groups, seen, assigned) = Default::default();
         Self {
             groups,
-            spool_pacing: Arc::default(),
+            store_pacing: Arc::default(),
             seen,
             assigned,
             connections_max: OnceLock::new(),
