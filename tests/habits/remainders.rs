@@ -5,6 +5,7 @@ use std::time::Duration;
 use rookery_harness::{
     api::{Api, Entity},
     client::Client,
+    fixture::PASSWORD,
     node::Node,
     ops,
     packet::{self, Message, Packet},
@@ -145,4 +146,78 @@ fn a_revocation_discards_what_was_read_ahead() {
             .await;
         assert!(counter(&node, "messages_received") < burst.len());
     });
+}
+
+/// A registry, and a burst for its `state` topics: 12 MB, `ending`, 3 MB and a DISCONNECT. Returns the password's ID.
+async fn registry_with_burst(api: &Api, ending: &[(&str, u8, u16)]) -> (Entity, String, Vec<Vec<u8>>) {
+    let registry = api.create_registry().await.expect("a registry is created");
+    let password = api.add_password(&registry, PASSWORD).await.expect("a password is added");
+    let picture = Message::new(&state(&registry, "picture"), &vec![0; 100_000], 0).encode();
+    let old = ending.iter().map(|&(name, quality, packet_identifier)| {
+        Message { packet_identifier, ..Message::new(&state(&registry, name), b"old", quality) }.encode()
+    });
+    let pictures = |count| std::iter::repeat_n(picture.clone(), count);
+    let burst =
+        pictures(PICTURES).chain(old).chain(pictures(30)).chain([packet::DISCONNECT.into()]).collect();
+    (registry, password, burst)
+}
+
+fn state(registry: &Entity, name: &str) -> String {
+    format!("$registries/{}/state/{name}", registry.id())
+}
+
+/// Only the MQTT clients of the same node waited for a burst, so it replaced the values of the API and of last wills.
+#[test]
+fn a_burst_is_skipped_without_an_acknowledgement_where_it_would_replace_a_later_write() {
+    let (node, machine) = node_on_machine();
+    run(async {
+        let api = Api::connect(&node);
+        let ending = [("api", 0, 1), ("will", 0, 1), ("cleared", 0, 1), ("api", 1, 7), ("other", 1, 8)];
+        let (yard, _, burst) = registry_with_burst(&api, &ending).await;
+        let connect = login(&yard, "sensor").will(&state(&yard, "will"), b"new", 0, false);
+        let sensor = Connection::connected(&node, Transport::Tcp, &connect).await;
+        let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+        machine.set_fsync_time(SLOW_FSYNC);
+        job.send(&burst).await;
+        until_read(&node, &burst).await;
+        drop(sensor);
+        let (corrected, cleared) = (state(&yard, "api"), state(&yard, "cleared"));
+        tokio::try_join!(api.publish(&yard, &corrected, b"new"), api.publish(&yard, &cleared, b""))
+            .expect("the API publishes");
+        machine.set_fsync_time(Duration::ZERO);
+        assert_eq!(job.next().await, Packet::PubAck(8));
+        assert_eq!((counter(&node, "messages_superseded"), counter(&node, "messages_not_stored")), (4, 0));
+        for (name, payload) in [("api", b"new"), ("will", b"new"), ("other", b"old")] {
+            assert_eq!(retained_payload(&node, &yard, &state(&yard, name)).await, payload);
+        }
+    });
+}
+
+/// Deleting the temporary password of a job that had finished discarded most of its burst.
+#[test]
+fn a_finished_burst_keeps_its_pace_without_its_password_until_its_registry_is_disabled() {
+    for is_disabled in [false, true] {
+        let (node, machine) = node_on_machine();
+        run(async {
+            let api = Api::connect(&node);
+            let (yard, password, burst) = registry_with_burst(&api, &[]).await;
+            let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+            machine.set_fsync_time(2 * SLOW_FSYNC);
+            job.send(&burst).await;
+            until_read(&node, &burst).await;
+            api.delete_password(&yard, &password).await.expect("the password is deleted");
+            if is_disabled {
+                api.disable(&yard).await.expect("the registry is disabled");
+            }
+            assert!(counter(&node, "messages_received") < burst.len() - 1, "the burst is still paced");
+            machine.set_fsync_time(Duration::ZERO);
+            until("the connection is closed", || ops::metric(&node, "rookery_connections_open") == Some(0.0))
+                .await;
+            let dropped = counter(&node, "messages_dropped_at_close");
+            assert_eq!(
+                (counter(&node, "messages_received") + dropped, dropped > 0),
+                (burst.len() - 1, is_disabled)
+            );
+        });
+    }
 }

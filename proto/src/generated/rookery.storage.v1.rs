@@ -3800,7 +3800,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270, 433"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -3902,6 +3902,9 @@ pub mod command {
         /// From format 10 on.
         #[prost(message, tag = "270")]
         ResendConfigs(super::ResendConfigs),
+        /// From format 11 on.
+        #[prost(message, tag = "433")]
+        StoreDelayed(super::StoreDelayed),
     }
 }
 impl ::prost::Name for Command {
@@ -3965,6 +3968,76 @@ impl ::prost::Name for OperationIds {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.OperationIds".into()
+    }
+}
+/// A stored message that has waited in a node before it was proposed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoreDelayed {
+    #[prost(message, optional, tag = "1")]
+    pub message: ::core::option::Option<SetPermanent>,
+    /// The last log entry that the node had applied when it read the message.
+    #[prost(uint64, tag = "2")]
+    pub arrival_index: u64,
+    #[prost(fixed64, tag = "3")]
+    pub arrived_at: u64,
+    #[prost(enumeration = "store_delayed::YieldsTo", tag = "4")]
+    pub yields_to: i32,
+}
+/// Nested message and enum types in `StoreDelayed`.
+pub mod store_delayed {
+    /// The later writes of the topic because of which the message is skipped.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum YieldsTo {
+        Unspecified = 0,
+        Nothing = 1,
+        /// Deletions, and messages with QoS 1 or 2.
+        Acknowledged = 2,
+        Any = 3,
+    }
+    impl YieldsTo {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "YIELDS_TO_UNSPECIFIED",
+                Self::Nothing => "NOTHING",
+                Self::Acknowledged => "ACKNOWLEDGED",
+                Self::Any => "ANY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "YIELDS_TO_UNSPECIFIED" => Some(Self::Unspecified),
+                "NOTHING" => Some(Self::Nothing),
+                "ACKNOWLEDGED" => Some(Self::Acknowledged),
+                "ANY" => Some(Self::Any),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for StoreDelayed {
+    const NAME: &'static str = "StoreDelayed";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.StoreDelayed".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.StoreDelayed".into()
     }
 }
 /// A compare-and-set of a topic's stored message.
@@ -6076,7 +6149,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 251, 170, 180, 211, 212, 213, 221"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 180, 211, 212, 213, 221"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6202,6 +6275,9 @@ pub mod snapshot_item {
         /// From format 11 on.
         #[prost(message, tag = "320")]
         Tombstone(super::Tombstone),
+        /// From format 11 on.
+        #[prost(message, tag = "433")]
+        ClearedTopic(super::ClearedTopic),
         /// From format 10 on.
         #[prost(message, tag = "251")]
         Revocations(super::RevocationBatch),
@@ -6539,6 +6615,28 @@ impl ::prost::Name for CertificatesAreClean {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.CertificatesAreClean".into()
+    }
+}
+/// A topic whose stored message was recently deleted or has expired.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearedTopic {
+    /// A digest of the space and the topic.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    /// The log index and the time of the topic's last write.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(fixed64, tag = "3")]
+    pub at: u64,
+}
+impl ::prost::Name for ClearedTopic {
+    const NAME: &'static str = "ClearedTopic";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.ClearedTopic".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.ClearedTopic".into()
     }
 }
 /// A deleted device or credential whose operation has left the history.

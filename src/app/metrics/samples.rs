@@ -128,6 +128,11 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
             environment.dispatcher.messages_not_stored.load(Ordering::Relaxed),
         ),
         Sample::counter(
+            "messages_superseded",
+            "Stored messages skipped because their topic was written while they waited",
+            environment.dispatcher.messages_superseded.load(Ordering::Relaxed),
+        ),
+        Sample::counter(
             "connection_log_records_lost",
             "Connection log records not written",
             environment.event_log.records.lost(),

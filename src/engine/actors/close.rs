@@ -218,6 +218,16 @@ impl CloseReason {
         )
     }
 
+    /// Whether the packets of a client that has sent DISCONNECT are still handled, although [`Self::accepts_remainder`]
+    /// is false. They arrived with a valid credential. The caller must check that the client's device, registry or
+    /// broker is neither disabled nor deleted.
+    pub fn spares_finished_client(&self) -> bool {
+        matches!(
+            self,
+            Self::TokenExpired | Self::CertificateExpired | Self::CredentialsRevoked | Self::Kicked
+        )
+    }
+
     /// Whether a client whose CONNECT is still being processed gets "server unavailable", so that it tries another
     /// node.
     pub fn reports_unavailable(&self) -> bool {

@@ -195,6 +195,7 @@ impl Environment {
             forwarding: Arc::clone(&forwarding),
             barrier: barrier.clone(),
             messages_not_stored: AtomicU64::new(0),
+            messages_superseded: AtomicU64::new(0),
             link_caches: LinkCaches::default(),
         });
         let space_services = Arc::new(SpaceServices {

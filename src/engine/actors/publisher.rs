@@ -242,7 +242,7 @@ pub async fn submit(
         return Ok(SubmittedPublish { receipt, awaited });
     }
     let (sender, mut receiver) = oneshot::channel();
-    let message = OwnedMessage { payload, properties, qos, origin: None, tag: None, urgency };
+    let message = OwnedMessage { payload, properties, qos, origin: None, tag: None, urgency, delay: None };
     let conditions = StoreConditions { allowance, version };
     environment.dispatcher.store_if(conditions, &space, principal, &route.topic, message, move |result| {
         // The caller may have gone away; the message is stored all the same.

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use crate::actors::close::CloseReason;
 use crate::actors::remainders::Remainder;
+use crate::domain::catalog::Moment;
 use crate::domain::memory::MemoryUse;
 use crate::domain::principal::SpaceId;
 
@@ -71,17 +72,18 @@ impl ReadAheadPool {
 }
 
 /// Complete packets from one read.
-#[derive(Default)]
 pub struct PacketChunk {
     bytes: Vec<u8>,
     packets: usize,
     /// How many of the bytes have been handled.
     pub handled: usize,
+    /// When the packets were read.
+    pub arrival: Moment,
 }
 
 impl PacketChunk {
-    pub fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
+    pub fn new(capacity: usize, arrival: Moment) -> Self {
+        Self { bytes: Vec::with_capacity(capacity), packets: 0, handled: 0, arrival }
     }
 
     pub fn push(&mut self, packet: &[u8]) {
@@ -110,6 +112,8 @@ pub struct ReadAhead {
     guaranteed_bytes: usize,
     /// Set once nothing more may be read: after DISCONNECT, the end of the stream, or a malformed or oversized packet.
     pub is_stopped: bool,
+    /// Whether the last packet is a DISCONNECT.
+    pub has_disconnect: bool,
     /// Why the stream has ended, if it has.
     pub end: Option<CloseReason>,
     /// Set once the client has left. Keeps other clients from storing to the same topics first.
@@ -132,6 +136,7 @@ impl ReadAhead {
             counted_bytes: 0,
             guaranteed_bytes: buffered_bytes + GUARANTEED_BYTES,
             is_stopped: false,
+            has_disconnect: false,
             end: None,
             remainder: None,
             answered_pings: 0,
@@ -158,12 +163,15 @@ impl ReadAhead {
         self.chunks.iter().map(PacketChunk::unhandled)
     }
 
+    /// The size of each piece of [`Self::packets`], and when it was read.
+    pub fn arrivals(&self) -> impl Iterator<Item = (usize, Moment)> {
+        self.chunks.iter().map(|chunk| (chunk.unhandled().len(), chunk.arrival))
+    }
+
     pub fn push_back(&mut self, mut chunk: PacketChunk) {
-        if chunk.packets > 0 {
-            chunk.bytes.shrink_to_fit();
-            self.chunk_bytes += chunk.counted_bytes();
-            self.chunks.push_back(chunk);
-        }
+        chunk.bytes.shrink_to_fit();
+        self.chunk_bytes += chunk.counted_bytes();
+        self.chunks.push_back(chunk);
     }
 
     /// Takes the oldest chunk. Return it with [`Self::put_back`].

@@ -3,6 +3,8 @@
 //! A *remainder* is what the node has read from a client that has left, but not handled yet. Until it is proposed,
 //! other connections wait before they store to one of its topics. A remainder itself waits only for earlier ones.
 //! A connection that is taken over or stopped cannot wait, so its message supersedes the remainder's older ones.
+//!
+//! Waiting keeps the older messages, which the catalog would skip from format 11 on.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};

@@ -74,6 +74,8 @@ impl Feature {
     pub const STRICTNESS_DECISIONS: Self = Self::since(FORMAT_11, "upgrades of stored CAs");
     /// Bridges that remove the `$` of a `receive` filter on the remote side.
     pub const BUILT_IN_RECEIVE: Self = Self::since(FORMAT_11, "bridges with built-in topics in receive");
+    /// Stored messages that have waited in a node, and that the catalog skips after a later write.
+    pub const DELAYED_MESSAGES: Self = Self::since(FORMAT_11, "stored messages with their time of arrival");
     /// An approval that the log applies only to the wave that it names.
     pub const WAVE_APPROVALS: Self = Self::since(FORMAT_11, "approvals of a named wave");
 }

@@ -23,6 +23,7 @@ const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
     of_apply,
     of_approval,
     of_calls,
+    of_delay,
     of_operator_role,
     of_over_quota,
     of_override,
@@ -101,6 +102,11 @@ fn of_settings(command: &Command) -> Option<Feature> {
 /// The previous release cannot decode the command.
 fn of_strictness(command: &Command) -> Option<Feature> {
     matches!(command, Command::DecideStrictness(_)).then_some(Feature::STRICTNESS_DECISIONS)
+}
+
+/// The previous release cannot decode the command.
+fn of_delay(command: &Command) -> Option<Feature> {
+    matches!(command, Command::StoreDelayed(..)).then_some(Feature::DELAYED_MESSAGES)
 }
 
 /// The previous release would prune both kinds of credentials, and cannot decode exported revocations.

@@ -137,6 +137,7 @@ impl MemoryGuard {
                     && self.resumed.lock().admit(open.id, own.resumed_sessions_max(), catalog)
             }
             Command::SetPermanent(message)
+            | Command::StoreDelayed(message, _)
             | Command::ReplaceStored(message, _)
             | Command::OverrideConfig(message, ..) => !own.is_critical() && catalog.is_small_update(message),
             _ => false,
@@ -156,6 +157,7 @@ impl MemoryGuard {
 fn growth(command: &Command, catalog: &Catalog) -> Option<(SpaceId, SharedResource)> {
     match command {
         Command::SetPermanent(message)
+        | Command::StoreDelayed(message, _)
         | Command::ReplaceStored(message, _)
         | Command::OverrideConfig(message, ..) => {
             is_larger(message, catalog).then(|| (message.space.clone(), SharedResource::StoredBytes))

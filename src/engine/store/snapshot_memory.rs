@@ -33,8 +33,10 @@ impl SnapshotMemory {
     /// Must be called before `command` is applied to `catalog`.
     #[inline]
     pub(super) fn note_command(&self, command: &Command, catalog: &Catalog) {
-        if let Command::SetPermanent(new) | Command::ReplaceStored(new, _) | Command::OverrideConfig(new, ..) =
-            command
+        if let Command::SetPermanent(new)
+        | Command::StoreDelayed(new, _)
+        | Command::ReplaceStored(new, _)
+        | Command::OverrideConfig(new, ..) = command
             && self.snapshots.load(Ordering::Relaxed) > 0
             && let Some(old) = catalog.stored_message(&new.space, &new.topic)
             && old.index <= self.index.load(Ordering::Relaxed)

@@ -34,6 +34,10 @@ const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
 
 impl ConnectionActor {
     pub(super) fn close(&mut self, reason: &CloseReason, context: &mut Context<Self>) {
+        if self.outlives(reason) {
+            return shard::current().borrow_mut().keep_for_remainder(self.slot.into());
+        }
+        self.link.is_closed.set(true);
         let found = self.handle_remainder(reason, context);
         self.end(found.as_ref().unwrap_or(reason));
         context.stop();

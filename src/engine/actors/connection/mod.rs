@@ -16,12 +16,13 @@
 //! - [`subscribe`] changes subscriptions for [`pipelined`] packets, and [`retained`] sends the matching retained
 //!   messages.
 //! - [`close`] ends the connection, and [`expiry`] does so when a JWT or certificate expires. [`remainder`] handles the
-//!   packets of a client that has already left.
+//!   packets of a client that has already left, and [`arrival`] keeps packets that have waited behind later writes.
 //! - [`traced`] handles the packets of a connection while it is traced.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
 
 mod accept;
+mod arrival;
 mod close;
 mod connect;
 mod connect_fields;
@@ -181,8 +182,9 @@ impl ConnectionActor {
             }
         }
         if self.link.is_reading_ahead() {
-            return self.read_ahead(bytes, context);
+            return self.read_ahead(bytes, None, context);
         }
+        self.set_arrival(None);
         let has_long_tail = !self.link.tail.borrow().is_empty();
         if has_long_tail {
             self.link.tail.borrow_mut().extend_from_slice(bytes);
@@ -311,12 +313,14 @@ impl ConnectionActor {
                 }
                 Flow::Later(reason) => {
                     consumed -= frame.len;
+                    self.note_delay();
                     self.link.pause(reason);
                     break;
                 }
                 Flow::Unnumbered => {
                     consumed -= frame.len;
                     self.number(shard, &bytes[consumed..], limits);
+                    self.note_delay();
                     self.link.pause(PauseReason::Serials);
                     break;
                 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
 use crate::actors::refusal::MessageRefusal;
 use crate::actors::remainders::StoreTurn;
-use crate::actors::routing::dispatcher::OwnedMessage;
+use crate::actors::routing::dispatcher::{OwnedMessage, is_conflict};
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
@@ -287,7 +288,10 @@ impl LiveSession {
         match self.turn_among_remainders(environment, shard, slot, packet.topic) {
             StoreTurn::Now => {}
             StoreTurn::Later => return Flow::Later(PauseReason::Remainder),
-            StoreTurn::Superseded => return Flow::Continue,
+            StoreTurn::Superseded => {
+                environment.dispatcher.messages_superseded.fetch_add(1, Ordering::Relaxed);
+                return Flow::Continue;
+            }
         }
         let spool = route
             .queued
@@ -363,6 +367,7 @@ impl LiveSession {
         reservation: StoreReservation,
     ) -> Flow {
         let message = OwnedMessage {
+            delay: self.delay(environment, packet.qos, || has_left(shard, slot)),
             payload: Bytes::copy_from_slice(packet.payload),
             properties: packet.properties.to_vec().into(),
             qos: packet.qos,
@@ -394,7 +399,7 @@ impl LiveSession {
         shard.answer_publish(slot, answer, 1, storing_max(environment, packet));
         let stored = self.when_stored(environment, (version(shard, slot), packet), route, pending);
         dispatcher.store(&self.space, publisher, &route.topic, message, move |result| {
-            handle.control(stored(result));
+            handle.control(if is_conflict(&result) { Control::Superseded(pending) } else { stored(result) });
             arrived();
         });
         Flow::Continue
@@ -423,6 +428,12 @@ pub(super) fn storing_max(environment: &Environment, packet: &PublishRef<'_>) ->
 /// How many messages above QoS 0 a client may have in flight (MQTT5-3.2.2.3.3).
 pub(super) fn receive_maximum(environment: &Environment) -> u16 {
     u16::try_from(environment.settings.storing_messages_max).unwrap_or(u16::MAX).max(1)
+}
+
+/// Whether the node has read the client's DISCONNECT or the end of its stream, behind the packet that is handled.
+fn has_left(shard: &mut ShardState, slot: OutboxSlot) -> bool {
+    let link = shard.get(slot.into()).and_then(|outbox| outbox.link.as_ref());
+    link.and_then(|link| link.with_ahead(|ahead| ahead.remainder.is_some())) == Some(true)
 }
 
 fn violated(shard: &ShardState, violation: Violation) -> Flow {

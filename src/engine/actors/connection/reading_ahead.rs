@@ -14,6 +14,7 @@ use super::{ConnectionActor, Flow, Phase};
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::{PacketChunk, ReadAhead};
 use crate::actors::shard::{self, ShardState};
+use crate::domain::catalog::Moment;
 use crate::mqtt::frame::{FrameLimits, next_frame};
 use crate::mqtt::packet::control::encode_pingresp;
 use crate::mqtt::packet::publish;
@@ -32,13 +33,14 @@ impl ConnectionActor {
             let pool = Arc::clone(&self.environment.read_ahead);
             let ahead = ReadAhead::new(pool, session.space.id.clone(), self.link.tail.borrow().len());
             *self.link.ahead.borrow_mut() = Some(Box::new(ahead));
-            self.read_ahead(&[], context);
+            self.read_ahead(&[], self.arrival(), context);
         }
     }
 
-    /// Buffers the complete packets of `tail` and `bytes`.
+    /// Buffers the complete packets of `tail` and `bytes`, which were read at `arrival`, or just now.
     #[cold]
-    pub(super) fn read_ahead(&mut self, bytes: &[u8], context: &mut Context<Self>) {
+    pub(super) fn read_ahead(&mut self, bytes: &[u8], arrival: Option<Moment>, context: &mut Context<Self>) {
+        let arrival = arrival.unwrap_or_else(|| self.present_moment());
         let shard = shard::current();
         let shard = &mut *shard.borrow_mut();
         let mut tail = self.link.tail.take();
@@ -55,7 +57,7 @@ impl ConnectionActor {
                 }
                 continue;
             }
-            chunk.get_or_insert_with(|| PacketChunk::with_capacity(tail.len())).push(packet);
+            chunk.get_or_insert_with(|| PacketChunk::new(tail.len(), arrival)).push(packet);
             pings += usize::from(kind == PacketType::Pingreq);
             if kind == PacketType::Disconnect {
                 has_left = true;
@@ -66,7 +68,10 @@ impl ConnectionActor {
             tail = tail[taken..].to_vec();
         }
         self.link.with_ahead(|ahead| {
-            ahead.push_back(chunk.unwrap_or_default());
+            if let Some(chunk) = chunk {
+                ahead.push_back(chunk);
+            }
+            ahead.has_disconnect |= has_left;
             ahead.unanswered_pings += pings;
             ahead.is_stopped |= has_left || next_frame(&tail, limits).is_err();
             ahead.recount(tail.len());
@@ -129,7 +134,11 @@ impl ConnectionActor {
     /// Handles the oldest buffered packets. After the last of them, the connection reads as usual, or closes.
     #[cold]
     pub(super) fn handle_read_ahead(&mut self, context: &mut Context<Self>) {
+        if self.has_lost_access() {
+            return self.close(&CloseReason::CredentialsRevoked, context);
+        }
         if let Some(mut chunk) = self.link.with_ahead(ReadAhead::pop_front).flatten() {
+            self.set_arrival(Some(chunk.arrival));
             let shard = shard::current();
             let shard = &mut *shard.borrow_mut();
             shard.start_chunk();

@@ -3,6 +3,9 @@
 //! Many devices send their packets and leave without waiting for responses. Their connection normally reads on to the
 //! end of the stream, with the usual pauses. If it must close earlier, for example because the device is already back
 //! and takes the session over, the remaining packets are handled here without pausing.
+//!
+//! A client that has sent DISCONNECT does not lose its packets with its credential. Nothing waits for that close, so
+//! the connection outlives its session, and keeps its pace.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,7 +17,8 @@ use tokio::task::unconstrained;
 
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::close::CloseReason;
-use crate::actors::shard;
+use crate::actors::shard::{self, ShardState};
+use crate::domain::catalog::Moment;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
 use crate::mqtt::packet_type::PacketType;
 
@@ -38,6 +42,21 @@ fn awaits_acknowledgement(packet: &[u8], frame: &Frame<'_>) -> bool {
 }
 
 impl ConnectionActor {
+    /// Whether the connection stays open in spite of `reason`, until it has handled the packets that it has read ahead.
+    pub(super) fn outlives(&self, reason: &CloseReason) -> bool {
+        reason.spares_finished_client()
+            && self.link.with_ahead(|ahead| ahead.has_disconnect && !ahead.is_empty()) == Some(true)
+            && !self.link.is_draining.get()
+            && !self.has_lost_access()
+    }
+
+    /// Whether the session has ended, and its device, registry or broker is disabled or deleted. If that happens after
+    /// the end of the session, no log entry closes the connection.
+    pub(super) fn has_lost_access(&self) -> bool {
+        let (true, Phase::Live(session)) = (self.link.is_ended.get(), &self.phase) else { return false };
+        self.environment.catalog.read(|catalog| catalog.admits(&session.identity.principal).is_err())
+    }
+
     /// Returns a new close reason if one of the packets ends the connection. A client that is still there loses its
     /// unhandled packets, and resends those that need an acknowledgement. But if the server has slowed a publisher
     /// down, its QoS 0 messages are handled, because the end of its stream may still be on the way.
@@ -49,12 +68,15 @@ impl ConnectionActor {
         let shard = shard::current();
         let shard = &mut *shard.borrow_mut();
         if !matches!(self.phase, Phase::Live(_))
-            || !reason.accepts_remainder()
+            || !(reason.accepts_remainder() || reason.spares_finished_client())
             || self.link.is_draining.get()
+            || self.has_lost_access()
             || !shard.check_lease()
         {
+            self.count_dropped(shard);
             return None;
         }
+        let mut arrivals = self.arrivals().into_iter().peekable();
         let ahead = self.link.with_ahead(|ahead| ahead.packets().collect::<Vec<_>>().concat());
         let is_paced = ahead.is_some() || self.has_waited_for_log();
         let mut bytes = ahead.unwrap_or_default();
@@ -64,11 +86,15 @@ impl ConnectionActor {
         let has_ended =
             self.link.has_input_ended.get() || self.read_available(&mut bytes, bytes_max.max(READ_BYTES_MAX));
         shard.handle().counters.bytes_received.add((bytes.len() - buffered) as u64);
-        let bytes = &bytes[self.skip(bytes.len())..];
-        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
-        let has_left = has_ended
-            || self.link.is_unwritable.get()
-            || frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
+        let mut offset = self.skip(bytes.len());
+        let (bytes, limits) = (&bytes[offset..], FrameLimits { packet_bytes_max: self.packet_bytes_max });
+        let has_disconnect =
+            frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
+        if !reason.accepts_remainder() && !has_disconnect {
+            self.count_dropped(shard);
+            return None;
+        }
+        let has_left = has_ended || has_disconnect || self.link.is_unwritable.get();
         let (true, Phase::Live(session)) = (has_left || is_paced, &mut self.phase) else {
             return None;
         };
@@ -78,6 +104,9 @@ impl ConnectionActor {
         // Later messages must not overtake one that cannot be accepted now, and that the client may resend.
         let mut has_gap = !has_left;
         for (packet, frame) in frames(bytes, limits) {
+            while arrivals.next_if(|(end, _)| *end <= offset).is_some() {}
+            self.set_arrival(arrivals.peek().map(|(_, arrival)| *arrival));
+            offset += packet.len();
             let may_be_resent = awaits_acknowledgement(packet, &frame);
             if has_gap && may_be_resent {
                 continue;
@@ -90,6 +119,27 @@ impl ConnectionActor {
             }
         }
         None
+    }
+
+    /// When the buffered bytes that have waited were read, each with the offset at which they end.
+    fn arrivals(&self) -> Vec<(usize, Moment)> {
+        let mut end = 0;
+        let with_end = |(bytes, arrival): (usize, Moment)| {
+            end += bytes;
+            (end, arrival)
+        };
+        let of_tail = || Vec::from_iter(self.arrival().map(|it| (self.link.tail.borrow().len(), it)));
+        self.link.with_ahead(|ahead| ahead.arrivals().map(with_end).collect()).unwrap_or_else(of_tail)
+    }
+
+    /// Counts the messages that were read ahead, and are not handled.
+    fn count_dropped(&self, shard: &ShardState) {
+        let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
+        self.link.with_ahead(|ahead| {
+            let packets = ahead.packets().flat_map(|bytes| frames(bytes, limits));
+            let messages = packets.filter(|(_, frame)| frame.header.packet_type == PacketType::Publish);
+            shard.handle().counters.messages_dropped_at_close.add(messages.count() as u64);
+        });
     }
 
     /// A publisher that was slowed down to the speed of the log can have megabytes left in its socket, which end with

@@ -19,6 +19,7 @@ use crate::actors::space::Space;
 use crate::actors::space_actor::SpaceActor;
 use crate::actors::space_actor::activity::{Activity, Reporter};
 use crate::actors::store_pacing::PacedPublisher;
+use crate::domain::catalog::Moment;
 use crate::domain::device_type::DeviceType;
 use crate::domain::pattern::ClientIdValue;
 use crate::domain::principal::Principal;
@@ -63,6 +64,8 @@ pub struct LiveSession {
     pub(super) logged: RetainedOrder,
     /// Set once the client has published a stored message.
     pub(super) paced: Option<Box<PacedPublisher>>,
+    /// When the packets that are handled next were read, if they have waited.
+    pub(super) arrival: Option<Box<Moment>>,
     /// The stored messages that new subscriptions must get before live messages.
     pub(super) catch_up: Option<Box<CatchUp>>,
     /// The packet IDs of the client's QoS 2 publishes that await PUBREL.
@@ -102,6 +105,7 @@ impl LiveSession {
             last_route: LastRoute::default(),
             logged: RetainedOrder::default(),
             paced: None,
+            arrival: None,
             catch_up: None,
             incoming: UnreleasedIdentifiers::default(),
             home: None,

@@ -70,7 +70,6 @@ pub fn take_due_close(link: &Link) -> Option<CloseReason> {
 pub struct ReadStream {
     link: Rc<Link>,
     slot: OutboxSlot,
-    ended: bool,
     /// Why the stream has ended, while the close waits for its turn.
     lost: Option<Box<CloseReason>>,
 }
@@ -78,7 +77,7 @@ pub struct ReadStream {
 impl ReadStream {
     /// The stream over `link`, whose outbox is in `slot`.
     pub fn new(link: Rc<Link>, slot: OutboxSlot) -> Self {
-        Self { link, slot, ended: false, lost: None }
+        Self { link, slot, lost: None }
     }
 
     /// How many bytes may be read now. On `None`, the shard wakes the connection later.
@@ -107,7 +106,6 @@ impl ReadStream {
             link.note_close(reason);
         }
         let Some(reason) = take_due_close(link) else { return Poll::Pending };
-        self.ended = true;
         Poll::Ready(ReadEvent::Close(reason))
     }
 
@@ -184,7 +182,7 @@ impl Stream for ReadStream {
     fn poll_next(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<ReadEvent>> {
         let this = &mut *self;
         this.link.register(task.waker());
-        if this.ended {
+        if this.link.is_closed.get() {
             return Poll::Pending;
         }
         if let Some(reason) = this.lost.take() {
@@ -194,7 +192,6 @@ impl Stream for ReadStream {
             return Poll::Ready(Some(ReadEvent::Dropped));
         }
         if let Some(reason) = take_due_close(&this.link) {
-            this.ended = true;
             return Poll::Ready(Some(ReadEvent::Close(reason)));
         }
         if this.link.write_blocked.get() {

@@ -19,7 +19,7 @@ use crate::actors::space::{Space, UnstoredMessage};
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::SetPermanent;
-use crate::domain::catalog::{Catalog, Command, Rejection};
+use crate::domain::catalog::{Catalog, Command, Delay, Rejection};
 use crate::domain::memory::MemoryUse;
 use crate::domain::principal::Principal;
 use crate::domain::queue::copies::each_partition;
@@ -45,6 +45,8 @@ pub struct OwnedMessage {
     pub tag: Option<PublishTag>,
     /// Whether the message may wait for a group commit.
     pub urgency: Urgency,
+    /// Set if a stored message has waited in this node.
+    pub delay: Option<Delay>,
 }
 
 impl OwnedMessage {
@@ -77,7 +79,14 @@ pub struct Dispatcher {
     pub barrier: Barrier,
     /// Messages that could not be stored; rare, and counted on any thread.
     pub messages_not_stored: AtomicU64,
+    /// Delayed messages that were skipped, because their topic had a later write.
+    pub messages_superseded: AtomicU64,
     pub link_caches: LinkCaches,
+}
+
+/// Whether a message was not stored because its topic has another write, which is not a failure.
+pub const fn is_conflict(result: &Result<(), StoreError>) -> bool {
+    matches!(result, Err(StoreError::Rejected(Rejection::OtherVersion { .. })))
 }
 
 impl Dispatcher {
@@ -150,7 +159,7 @@ impl Dispatcher {
         message: OwnedMessage,
         done: impl FnOnce(Result<(), StoreError>) + Send + 'static,
     ) {
-        let OwnedMessage { payload, properties, qos, origin, tag, urgency } = message;
+        let OwnedMessage { payload, properties, qos, origin, tag, urgency, delay } = message;
         let message = SetPermanent {
             space: space.id.clone(),
             topic: topic.shared(),
@@ -175,15 +184,19 @@ impl Dispatcher {
         let counting = Arc::clone(self);
         let on_done = move |result: Result<(), StoreError>| {
             // A version conflict loses nothing, because the caller tries again.
-            if !matches!(result, Ok(()) | Err(StoreError::Rejected(Rejection::OtherVersion { .. }))) {
+            if result.is_err() && !is_conflict(&result) {
                 counting.messages_not_stored.fetch_add(1, Ordering::Relaxed);
+            } else if result.is_err() && version.is_none() {
+                counting.messages_superseded.fetch_add(1, Ordering::Relaxed);
             }
             done(result);
         };
-        match version {
-            None => self.catalog.set_permanent_async(message, urgency, on_done),
-            Some(version) => self.catalog.submit(&Command::ReplaceStored(message, version), urgency, on_done),
-        }
+        let command = match (version, delay) {
+            (Some(version), _) => Command::ReplaceStored(message, version),
+            (None, Some(delay)) => Command::StoreDelayed(message, delay),
+            (None, None) => return self.catalog.set_permanent_async(message, urgency, on_done),
+        };
+        self.catalog.submit(&command, urgency, on_done);
     }
 
     /// A stored message also goes to the queues of its subscribers. Returns a partition whose disks or whose
@@ -231,7 +244,7 @@ impl Dispatcher {
     ) {
         let (context, kept) = ((Arc::clone(self), Arc::clone(space), topic.clone()), message.clone());
         self.store(space, publisher, topic, message, move |result| {
-            let Err(error) = result else { return done() };
+            let (false, Err(error)) = (is_conflict(&result), result) else { return done() };
             let (this, space, topic) = context;
             // If the entry may have been applied, delivering again risks a duplicate, which only QoS 1 allows.
             if !error.may_have_applied() || kept.qos == QoS::AtLeastOnce {

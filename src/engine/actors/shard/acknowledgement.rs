@@ -206,10 +206,15 @@ impl ShardState {
 
     /// As [`Self::settle`], for a refused message that gets no answer and closes its connection.
     pub(super) fn refuse_by_closing(&mut self, pending: PendingSlot, reason: CloseReason) {
+        self.close_after_answers(pending.target, reason);
+        self.omit_answer(pending);
+    }
+
+    /// As [`Self::settle`], for a message that gets no answer.
+    pub(super) fn omit_answer(&mut self, pending: PendingSlot) {
         if let Some(outbox) = self.get(pending.target) {
             outbox.acknowledgements().refusal_answers.insert(pending.number, RefusalAnswer::Omitted);
         }
-        self.close_after_answers(pending.target, reason);
         self.settle(pending);
     }
 

@@ -80,6 +80,18 @@ impl ShardState {
         }
     }
 
+    /// Keeps a connection only for the packets that its departed client has left. Nothing more is sent to the client,
+    /// so the entries that have ended its session need not wait for the close.
+    pub fn keep_for_remainder(&mut self, target: LocalSlot) {
+        let Some(outbox) = self.get(target) else { return };
+        let Some(link) = outbox.link.clone() else { return };
+        link.is_unwritable.set(true);
+        outbox.ended_by.clear();
+        self.release_responses(target);
+        self.mark_dirty(target.index);
+        link.wake();
+    }
+
     /// Closes the connections whose sessions a sweep has ended.
     pub(super) fn end_swept(&mut self, catalog: &Catalog, node: u32, guard: &Arc<EffectGuard>) {
         for (session, cause) in catalog.swept_connections(node, self.number) {

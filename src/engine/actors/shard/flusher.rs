@@ -258,6 +258,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             Err(why) => apply(shard, Control::Close(pending.target, CloseReason::NotStored(why))),
         },
         Control::RefusedAndClosed(pending, reason) => shard.refuse_by_closing(pending, reason),
+        Control::Superseded(pending) => shard.omit_answer(pending),
         Control::Refused { pending, reason, text } => {
             shard.handle().counters.publishes_refused.add(1);
             shard.trace_not_stored(pending.target, &text);

@@ -229,6 +229,8 @@ pub enum Control {
     },
     /// The message that the connection published is not stored. The connection closes after its other PUBACKs.
     RefusedAndClosed(PendingSlot, CloseReason),
+    /// The message that the connection published has yielded to a later write, and must not be acknowledged.
+    Superseded(PendingSlot),
     /// Count the outcome of a last will in this node's metrics.
     CountWill(Box<WillFate>),
     /// A partition has applied a batch. Lists the PUBACKs, last wills and QoS 2 exchanges that waited for it.

@@ -92,6 +92,8 @@ pub struct Link {
     pub version: Cell<Version>,
     /// Whether the catalog has already ended the session, so that no close has to be proposed.
     pub is_ended: Cell<bool>,
+    /// Set once the actor has closed the connection.
+    pub is_closed: Cell<bool>,
     /// Set by [`Self::resume`] until the stream has seen it.
     resumed: Cell<bool>,
     /// Why the connection must close, if the shard has requested that.
@@ -108,7 +110,7 @@ pub struct Link {
     claims: [Cell<CreditClaim>; 3],
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
-    /// A write has failed, so the client has left. Output is discarded, but what the client has sent is still read.
+    /// The client has left, as a failed write shows. Output is discarded, but what the client has sent is still read.
     pub is_unwritable: Cell<bool>,
     /// The transport has reported the end of the stream, or an error.
     pub has_input_ended: Cell<bool>,
@@ -140,6 +142,7 @@ impl Link {
             is_live: Cell::new(false),
             version: Cell::default(),
             is_ended: Cell::new(false),
+            is_closed: Cell::new(false),
             resumed: Cell::new(false),
             close: RefCell::new(None),
             tail: RefCell::new(Vec::new()),

@@ -63,6 +63,7 @@ impl Catalog {
             Command::DiscardOperations(ids) => self.operations.discard_plain_updates(&ids),
             Command::TokenUsed { id, at } => self.note_token_use(&id, at),
             Command::SetPermanent(message) => self.set_permanent(position, message, events)?,
+            Command::StoreDelayed(message, delay) => self.store_delayed(position, message, delay, events)?,
             Command::LastSeen(batch) => self.last_seen(batch, events),
             Command::ChangeSilence(change) => self.change_silence(change, events),
             Command::SetLimits(limits) => self.limits = limits,

@@ -102,6 +102,9 @@ pub enum Command {
     ReplaceStored(SetPermanent, u64),
     /// As `ReplaceStored` for a device's config, which these rollouts must then not undo. From format 11 on.
     OverrideConfig(SetPermanent, u64, Vec<OverriddenRollout>),
+    /// As `SetPermanent`, for a message that has waited in a node. Rejected as `OtherVersion` if it yields to a later
+    /// write. From format 11 on.
+    StoreDelayed(SetPermanent, super::Delay),
     /// Publishes stored configs again, without changing them.
     ResendConfigs(ConfigResend),
     /// Removes operations of updates from the history, to free memory.

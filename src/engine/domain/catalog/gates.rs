@@ -138,6 +138,9 @@ impl Gate {
     /// A deletion leaves tombstones when its operation leaves the history, and a pruned certificate becomes restorable.
     /// Before: the deletion was forgotten, and the certificate counted as revoked.
     pub const TOMBSTONES: Self = Self::since(11);
+    /// The catalog remembers for a while when a topic's stored message was deleted or has expired.
+    /// Before: such a topic left no trace.
+    pub const CLEARED_TOPICS: Self = Self::since(11);
     /// A finished command records the size of a payload that it truncates.
     /// Before: the size was lost.
     pub const PAYLOAD_SIZES: Self = Self::since(11);

@@ -54,6 +54,7 @@ mod silence;
 pub(crate) mod tests;
 
 pub use clients::admission;
+pub use clients::delayed::{Delay, Moment, TopicDigest, YieldsTo};
 pub use clients::messages::Selection;
 pub use clients::monitoring_reader::{DueDevice, MonitoringReader};
 pub use clients::retained::{BackfillSettings, DueMessage, RetainedReader};

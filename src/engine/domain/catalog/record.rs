@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
+use super::clients::delayed::{Moment, TopicDigest};
 use super::command::CommandPart;
 use super::endings::ending_table::{DeferredClose, Sweep};
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, StoredMessage};
@@ -99,6 +100,8 @@ pub enum Record {
         space: SpaceId,
         message: Arc<StoredMessage>,
     },
+    /// A topic that has recently lost its stored message, and its last write. From format 11 on.
+    ClearedTopic(TopicDigest, Moment),
     /// When a device was last seen.
     Monitoring {
         device: DeviceId,
@@ -254,6 +257,9 @@ impl Catalog {
             .chain(self.idempotency.values().cloned().map(Record::Idempotency))
             .chain(self.tokens.values().cloned().map(Record::Token))
             .chain(messages)
+            .chain(
+                self.messages.cleared.iter().map(|(digest, written)| Record::ClearedTopic(digest, written)),
+            )
             .chain(monitoring)
             .chain(self.silence.items().map(Record::Silence))
             .chain(self.records_of_connections())

@@ -5,6 +5,7 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::change::{change_from_wire, change_to_wire};
+use super::delayed::{delayed_from_wire, delayed_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
 use super::identity::{identity_change_from_wire, identity_change_to_wire};
 use super::mailbox::{mailbox_change_from_wire, mailbox_change_to_wire};
@@ -55,6 +56,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         }),
         Command::RevokeToken { id } => Body::RevokeToken(pb::RevokeToken { id: id.to_string() }),
         Command::SetPermanent(message) => Body::SetPermanent(permanent_to_wire(message)),
+        Command::StoreDelayed(message, delay) => Body::StoreDelayed(delayed_to_wire(message, *delay)),
         Command::LastSeen(batch) => {
             Body::LastSeen(pb::LastSeenBatch { entries: batch.iter().map(last_seen_to_wire).collect() })
         }
@@ -145,6 +147,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         }),
         Body::RevokeToken(revoke) => Command::RevokeToken { id: TokenId::new(revoke.id) },
         Body::SetPermanent(message) => Command::SetPermanent(permanent_from_wire(message)?),
+        Body::StoreDelayed(delayed) => delayed_from_wire(delayed)?,
         Body::LastSeen(batch) => {
             let entries = batch.entries.into_iter().map(last_seen_from_wire);
             Command::LastSeen(entries.collect::<Result<_, _>>()?)
@@ -227,7 +230,7 @@ fn condition_from_wire(new: &pb::CreateToken) -> Result<TokenCondition, WireErro
     }
 }
 
-fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
+pub(super) fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
     let (origin_node, origin_number) = message.origin.map_or((0, 0), |session| {
         let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
         (pair(session.node, session.generation), pair(session.shard.into(), session.index))
@@ -254,7 +257,7 @@ fn origin_from_wire(node: u64, number: u64) -> Option<SessionId> {
     (node != 0).then_some(SessionId { node, shard, index, generation })
 }
 
-fn permanent_from_wire(message: pb::SetPermanent) -> Result<SetPermanent, WireError> {
+pub(super) fn permanent_from_wire(message: pb::SetPermanent) -> Result<SetPermanent, WireError> {
     Ok(SetPermanent {
         space: space_from_wire(message.space)?,
         topic: message.topic.into(),

@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`] and [`quotas`].
+//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`], [`delayed`] and [`quotas`].
 //! [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
 //! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
@@ -14,6 +14,7 @@
 
 mod change;
 mod command;
+mod delayed;
 mod device_type;
 mod endings;
 mod exchanges;

@@ -8,6 +8,7 @@ use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::command::{part_from_wire, part_to_wire};
+use super::delayed::{cleared_topic_from_wire, cleared_topic_to_wire};
 use super::endings::{
     deferred_close_from_wire, deferred_close_to_wire, spared_from_wire, spared_to_wire, sweep_from_wire,
     sweep_to_wire,
@@ -318,6 +319,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
         Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
         Record::Pause(pause) => Item::Pause(pause_to_wire(*pause)),
+        Record::ClearedTopic(digest, written) => Item::ClearedTopic(cleared_topic_to_wire(digest, *written)),
         Record::Tombstone(folder, key, at) => Item::Tombstone(tombstone_to_wire(folder, key, *at)),
         Record::RestorableCertificate(folder, digest) => {
             Item::RestorableCertificate(restorable_to_wire(folder, digest))
@@ -413,6 +415,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
             settings: storage_from_wire(required(it.settings, "settings")?)?,
         },
         Item::Pause(pause) => Record::Pause(pause_from_wire(pause)),
+        Item::ClearedTopic(cleared) => cleared_topic_from_wire(&cleared)?,
         Item::Tombstone(tombstone) => tombstone_from_wire(tombstone)?,
         Item::RestorableCertificate(certificate) => restorable_from_wire(certificate)?,
         Item::DataLoss(loss) => Record::DataLoss(loss_from_wire(loss)?),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
+use super::delayed::ClearedTopics;
 use super::space_messages::{SpaceMessages, content_bytes, expiry_time};
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
@@ -33,6 +34,7 @@ pub(in crate::domain::catalog) struct Messages {
     published: OrdSet<(DeviceId, Arc<str>)>,
     /// Messages with an expiry interval, by expiry time.
     expiring: OrdSet<(Timestamp, SpaceId, Arc<str>)>,
+    pub(in crate::domain::catalog) cleared: ClearedTopics,
     pub(in crate::domain::catalog) bytes: u64,
 }
 
@@ -86,6 +88,7 @@ impl Messages {
         content_bytes
             + count(SpaceMessages::len) * ROW_BYTES
             + count(SpaceMessages::whole_count) * WHOLE_MESSAGE_BYTES
+            + self.cleared.memory_bytes()
     }
 
     /// Returns by how many bytes the table would grow. With `limits_only_growth`, a table that exceeds a lowered limit

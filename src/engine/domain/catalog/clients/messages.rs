@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
+use super::delayed::Moment;
 use super::message_scan::{matches, matches_from};
 use super::space_messages::{MessageRow, SpaceMessages};
 use crate::domain::address::CanonicalTopic;
@@ -119,6 +120,18 @@ impl Catalog {
         input: SetPermanent,
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
+        self.set_permanent_as_of(position, input.at, input, events)
+    }
+
+    /// The stored message gets the time `arrived_at`. Its queued copies have the time of the proposal, because their
+    /// age shows how far the spool lags.
+    pub(super) fn set_permanent_as_of(
+        &mut self,
+        position: LogPosition,
+        arrived_at: Timestamp,
+        mut input: SetPermanent,
+        events: &mut Vec<Event>,
+    ) -> Result<(), Rejection> {
         let tag = input.tag.filter(|tag| self.has_persistent_session(tag.publisher.session()));
         if tag.is_some_and(|tag| self.seen.get(&tag.publisher.session()).is_some_and(|seen| seen.has(&tag))) {
             return Ok(());
@@ -138,6 +151,7 @@ impl Catalog {
         item.as_ref().map_or(Ok(()), |item| self.spool.check_room(item))?;
         let connection = input.publisher.as_ref().and(input.origin).and_then(|id| self.sessions.get(id));
         let labels = connection.map(|it| it.credential.labels().clone()).unwrap_or_default();
+        input.at = arrived_at;
         let (topic, index) = (self.store_message(position, &input, &labels)?, position.index);
         if let Some(tag) = tag {
             Arc::make_mut(self.seen.entry(tag.publisher.session()).or_default()).insert(&tag);
@@ -182,6 +196,9 @@ impl Catalog {
         let message = StoredMessage { topic, payload, properties, qos, index, offset, at, publisher };
         if message.payload.is_empty() {
             self.change_messages(&space, |messages| messages.remove(&space, &message.topic));
+            if self.has(Gate::CLEARED_TOPICS) {
+                self.messages.cleared.note(&space, &message.topic, Moment { index, at });
+            }
         } else {
             let growth = self.messages.check_room(
                 &space,
@@ -197,6 +214,7 @@ impl Catalog {
             }
             self.change_messages(&space, |messages| messages.insert(&space, message));
         }
+        self.messages.cleared.forget_old(at);
         Ok(canonical)
     }
 
@@ -217,6 +235,9 @@ impl Catalog {
     fn remove_expired_messages(&mut self, now: Timestamp) {
         for _ in 0..EXPIRED_MAX.get() {
             let Some((space, topic)) = self.messages.first_expired(now) else { return };
+            if let Some(old) = self.messages.get(&space, &topic).filter(|_| self.has(Gate::CLEARED_TOPICS)) {
+                self.messages.cleared.note(&space, &topic, Moment { index: old.index, at: old.at });
+            }
             self.change_messages(&space, |messages| messages.remove(&space, &topic));
         }
     }

@@ -4,10 +4,12 @@
 //! sessions share, and an offline [`packed_session`]; [`monitoring`] and the packed [`activity`]; stored [`messages`]
 //! in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`], [`entry_reads`],
 //! [`monitoring_reader`] and [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
+//! [`delayed`] orders the messages that have waited in a node.
 
 pub(super) mod activity;
 pub mod admission;
 pub(super) mod backfill;
+pub(super) mod delayed;
 pub(super) mod entry_reads;
 pub(super) mod message_scan;
 pub(super) mod message_table;

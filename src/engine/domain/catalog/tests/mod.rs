@@ -4,6 +4,7 @@ mod alias_cases;
 mod applications;
 mod calls;
 mod copied_labels;
+mod delayed;
 mod deletions;
 mod determinism;
 mod device_search;
