@@ -294,7 +294,9 @@ impl RaftStateMachine<ReplicaTypes> for ReplicaMachine {
             }
         }
         let responses = vec![(); entries.len()];
-        self.events.ask(|done| ReplicaEvent::Apply(entries, done)).await.map_err(closed)?;
+        // openraft would log an error whenever a replica is closed with entries to apply. Reporting success is safe:
+        // only the host triggers snapshots and purges, and it ignores the events of a closed core.
+        let _closed = self.events.ask(|done| ReplicaEvent::Apply(entries, done)).await;
         Ok(responses)
     }
 
@@ -325,6 +327,16 @@ impl RaftStateMachine<ReplicaTypes> for ReplicaMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A graceful stop logged "the replica was closed" as an error.
+    #[tokio::test]
+    async fn a_closed_replica_skips_entries_but_installs_no_snapshot() {
+        let sender = ReplicaSender { partition: 0, serial: 0, events: mpsc::unbounded_channel().0 };
+        let mut machine = ReplicaMachine::new(sender, &ReplicaRecord::default());
+        let entry = ReplicaEntry { log_id: LogId::default(), payload: EntryPayload::Blank };
+        assert_eq!(machine.apply([entry]).await.unwrap().len(), 1);
+        machine.install_snapshot(&ReplicaSnapshotMeta::default(), Box::default()).await.unwrap_err();
+    }
 
     /// Every empty append succeeded locally, so a follower could count as matching without having been asked.
     #[tokio::test(start_paused = true)]
