@@ -1,9 +1,13 @@
 //! Shell completion. clap generates a static script, and a wrapper asks this program for the names of contexts,
 //! registries, devices and brokers by running `rookery completion SHELL -- WORDS`.
+//!
+//! `rookery` may be a function that starts a container. So the wrapper asks only where a name can follow, and keeps the
+//! terminal's input from it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use clap_complete::Shell;
 use rookery_engine::domain::id::is_value_character;
 use serde_json::json;
@@ -26,13 +30,18 @@ const NAMES_MAX: u32 = 1000;
 /// Stands for the word at the cursor, so that clap reveals which argument the word belongs to.
 const CURSOR: &str = "rookery-completion-cursor";
 
+/// Stands for [`name_pattern`] in the wrappers.
+const PATTERN: &str = "NAME_PATTERN";
+
 /// Splits the line itself, because bash also splits words at `:` and `=`.
 const BASH: &str = r#"
 _rookery_with_names() {
-    local line="${COMP_LINE:0:COMP_POINT}" words names name
+    local line="${COMP_LINE:0:COMP_POINT}" words names="" name pattern='NAME_PATTERN'
     read -ra words <<< "$line"
     [[ "$line" == *[[:space:]] ]] && words+=("")
-    names="$("${words[0]}" completion bash -- "${words[@]:1}" 2>/dev/null)"
+    if [[ "${words[*]}" =~ $pattern ]]; then
+        names="$("${words[0]}" completion bash -- "${words[@]:1}" </dev/null 2>/dev/null)"
+    fi
     if [[ -z "$names" ]]; then
         _rookery "$@"
         return
@@ -49,7 +58,10 @@ complete -F _rookery_with_names -o bashdefault -o default rookery
 const ZSH: &str = r#"
 _rookery_with_names() {
     local -a names
-    names=(${(f)"$(${words[1]} completion zsh -- "${(@Q)words[2,CURRENT]}" 2>/dev/null)"})
+    local pattern='NAME_PATTERN' MATCH MBEGIN MEND match mbegin mend
+    if [[ "${(j: :)words[1,CURRENT]}" =~ $pattern ]]; then
+        names=(${(f)"$(${words[1]} completion zsh -- "${(@Q)words[2,CURRENT]}" </dev/null 2>/dev/null)"})
+    fi
     if (( $#names )); then
         compset -P '--*='
         compadd -a names
@@ -64,8 +76,9 @@ const FISH: &str = r#"
 function __fish_rookery_names
     set -l words (commandline -opc)
     set -l current (commandline -ct)
+    string match -qr -- 'NAME_PATTERN' "$words $current"; or return
     set -e words[1]
-    rookery completion fish -- $words "$current" 2>/dev/null
+    rookery completion fish -- $words "$current" </dev/null 2>/dev/null
 end
 complete -c rookery -a '(__fish_rookery_names)'
 for flag in context registry registry-name device device-name broker broker-name
@@ -84,7 +97,40 @@ pub(crate) fn script(shell: Shell) -> String {
         Shell::Fish => FISH,
         _ => "",
     };
-    String::from_utf8_lossy(&script).into_owned() + wrapper
+    String::from_utf8_lossy(&script).into_owned() + &wrapper.replace(PATTERN, &name_pattern())
+}
+
+/// A regular expression that matches a command line, with single spaces, wherever it may end in a name.
+fn name_pattern() -> String {
+    let (mut flags, mut commands) = (BTreeSet::new(), Vec::new());
+    collect_name_positions(&Cli::command(), &[], " ", &mut flags, &mut commands);
+    let (flags, commands) = (Vec::from_iter(flags).join("|"), commands.join("|"));
+    format!(" ({flags})[= ][^ ]*$|({commands})([^ -][^ ]*)?$")
+}
+
+/// Adds the flags of `command` and its subcommands that take a name, and a pattern for each command whose positional
+/// argument does. `prefix` matches the words of `path`.
+fn collect_name_positions(
+    command: &Command,
+    path: &[&str],
+    prefix: &str,
+    flags: &mut BTreeSet<String>,
+    commands: &mut Vec<String>,
+) {
+    let takes_name = |argument: &&Arg| name_kind(argument.get_id().as_str(), path).is_some();
+    for argument in command.get_arguments().filter(takes_name) {
+        let aliases = argument.get_all_aliases().unwrap_or_default();
+        flags.extend(argument.get_long().into_iter().chain(aliases).map(|long| format!("--{long}")));
+        flags.extend(argument.get_short().map(|short| format!("-{short}")));
+    }
+    if command.get_positionals().any(|argument| takes_name(&argument)) {
+        commands.push(prefix.to_owned());
+    }
+    for inner in command.get_subcommands() {
+        let names: Vec<_> = [inner.get_name()].into_iter().chain(inner.get_all_aliases()).collect();
+        let prefix = format!("{prefix}({}) (.* )?", names.join("|"));
+        collect_name_positions(inner, &[path, &[inner.get_name()]].concat(), &prefix, flags, commands);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +175,12 @@ fn expected(words: &[String]) -> Option<(NameKind, &str, ArgMatches)> {
     let has_cursor =
         |id: &str| innermost.try_get_raw(id).ok().flatten().is_some_and(|mut it| it.any(|it| it == CURSOR));
     let id = innermost.ids().map(clap::Id::as_str).find(|id| has_cursor(id))?;
-    let kind = match (id, &path[..]) {
+    Some((name_kind(id, &path)?, prefix, matches))
+}
+
+/// The kind of name that the argument `id` of the command at `path` takes.
+fn name_kind(id: &str, path: &[&str]) -> Option<NameKind> {
+    Some(match (id, path) {
         ("context", _) | ("name", ["context", "use" | "show" | "delete"]) => NameKind::Context,
         ("registry" | "registry_name", _) => NameKind::Registry,
         ("device" | "device_name", _) => NameKind::Device,
@@ -141,8 +192,7 @@ fn expected(words: &[String]) -> Option<(NameKind, &str, ArgMatches)> {
             _ => return None,
         },
         _ => return None,
-    };
-    Some((kind, prefix, matches))
+    })
 }
 
 /// Names in the selected folder, and whether there are more.

@@ -267,6 +267,19 @@ def completion(stage):
         # A starved machine can miss the deadline of a key press.
         until(lambda line=line, names=names: completed(line) == names, lambda line=line: completed(line))
 
+    # Every Tab ran the program, which may be a container that reads the keys typed meanwhile.
+    stand_in = """source <(rookery completion bash); rookery() { cat > /dev/null; echo asked; }
+        for COMP_LINE in "$@"; do
+            COMP_POINT=${#COMP_LINE} COMP_WORDS=(rookery "") COMP_CWORD=1 COMPREPLY=()
+            _rookery_with_names rookery "" rookery; [[ "${COMPREPLY[*]}" == *asked* ]] && echo "$COMP_LINE"
+        done; cat
+    """
+    asking = ["rookery devices get ", "rookery device list --registry p", "rookery twin get --context lab p"]
+    silent_lines = ["rookery ", "rookery dev", "rookery device ", "rookery device get --", "rookery --context lab st"]
+    environment = shell.environment | {"PATH": f"{shell.home}:{os.environ['PATH']}"}
+    printed = succeed("bash", "-c", stand_in, "bash", *asking, *silent_lines, env=environment, input="typed\n")
+    same(printed.splitlines(), [*asking, "typed"])
+
     # This server accepts connections and never answers. A command would wait for it far longer than `timeout`.
     silent = stage.enter_context(socket.create_server((HOST, 0)))
     flags = [f"--endpoint=http://{HOST}:{silent.getsockname()[1]}", f"--token-file={node.token_file}"]
