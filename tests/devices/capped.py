@@ -9,11 +9,11 @@ from nodes import Node
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 
 
-def limited_cgroup(stage, limit):
+def limited_cgroup(stage, limit, name="n1"):
     """A new child of this process's cgroup, or `None` if the system does not allow one. No other cgroup is changed."""
     memberships = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
     controller, file = ("memory", "memory.limit_in_bytes") if "memory" in memberships else ("", "memory.max")
-    cgroup = CGROUPS / controller / memberships[controller].lstrip("/") / f"rookery-test-{os.getpid()}"
+    cgroup = CGROUPS / controller / memberships[controller].lstrip("/") / f"rookery-test-{os.getpid()}-{name}"
     try:
         cgroup.mkdir()
         stage.callback(cgroup.rmdir)

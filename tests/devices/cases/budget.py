@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -258,17 +259,15 @@ def long_burst_for_persistent_sessions_that_acknowledge_late(stage):
     assert peak < 128
 
 
-def run_seeds(stage, seeds, scale):
-    pressure.raise_file_limit()
-    for seed in seeds:
-        with type(stage)(stage.program) as own_stage:
-            same(pressure.run_seed(own_stage, seed, scale), [])
+def run_seeds(stage, *arguments):
+    """A debug build on a busy machine cannot promise a round trip."""
+    script = ["setpriv", "--pdeathsig", "TERM", sys.executable, pressure.__file__, stage.program]
+    subprocess.run([*script, "--round-trip-max-s", "60", *arguments], check=True)
 
 
 def random_pressure(stage):
-    """A debug build on a busy machine cannot promise a round trip."""
-    run_seeds(stage, range(1, 3), pressure.Scale(256, 1.5, 600, 60_000, 60))
+    run_seeds(stage, "--seeds", "1..2", "--limit-mib", "256", "--offered", "1.5", "--deliveries-max", "60000")
 
 
 def long_random_pressure(stage):
-    run_seeds(stage, range(1, 11), pressure.Scale(256, 5, 3000, 500_000, 60))
+    run_seeds(stage, "--seeds", "1..10")

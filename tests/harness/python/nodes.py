@@ -84,7 +84,7 @@ class Node(Server):
         return self.json("token", "create", f"token-{next(self.stage.numbers)}", *rights)["secret"]
 
 
-def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
+def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None, new_node=Node):
     """Starts three voters, whose peer listeners use `hosts`.
 
     Use `long_lease` unless the case tests failover: on a busy machine the default lease can expire, which disconnects
@@ -94,7 +94,7 @@ def cluster(stage, hosts=(HOST,) * 3, *, long_lease=False, settings=None):
     joining = ["--join", ",".join(f"{host}:{port}" for host, port in peers), "--expect-voters", "3"]
     joining += ["--join-secret-file", stage.file("join.secret", "a-join-secret-of-the-tests")]
     nodes = [
-        Node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining, settings=settings, peer_host=host)
+        new_node(stage, f"n{at + 1}", ports={"peer": port}, arguments=joining, settings=settings, peer_host=host)
         for at, (host, port) in enumerate(peers)
     ]
     start_all(nodes)

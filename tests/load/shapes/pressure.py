@@ -1,9 +1,9 @@
-"""Offers a node several times its memory, in random combinations of workloads that all begin at once.
+"""Offers a node or a cluster several times its memory, in random combinations of workloads that all begin at once.
 
     tests/.venv/bin/python tests/load/shapes/pressure.py target/release/rookery --seeds 1..100
 
-Every run must stay within the memory limit, deliver every QoS 1 and stored message to the clients that keep up, and
-serve another tenant. The exit code is 1 if a seed fails.
+Every node must stay within its memory limit, deliver every message to the clients that keep reading, and serve another
+tenant. The exit code is 1 if a seed fails. The script needs network namespaces, /dev/net/tun and `ip`.
 """
 
 import argparse
@@ -17,107 +17,36 @@ import resource
 import signal
 import sys
 import time
-from collections.abc import Callable
+from typing import Any
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "harness/python"))
+sys.path += [str(pathlib.Path(__file__).resolve().parents[2] / it) for it in ("harness/python", "devices")]
 
-from raw_mqtt import PUBACK, PUBLISH
+from capped import limited_cgroup
+from distant_link import distant_link, enter_own_network
+from nodes import Node
+from pressure_clients import PressureRun
+from pressure_workloads import MIB, WORKLOADS, Load, Scale
 from shape_brokers import Rookery, Variant
-from shape_clients import Client, Run, ShapeError
+from shape_clients import Client, ShapeError
 from shape_neighbor import neighbor
 from stage import Stage
 
-MIB = 1 << 20
-# Half of the default `queue_bytes_max`, so that no client reaches its own limit.
-CLIENT_BYTES_MAX = 8 * MIB
-READ_INTERVAL_S = 0.2
-# Linux grows a buffer to megabytes on loopback. That would hide the backlog, and each read, from the node.
-RECEIVE_BUFFER_BYTES = 64 * 1024
+READ_INTERVAL_S = 0.1
 
 
-@dataclasses.dataclass(frozen=True)
-class Scale:
-    limit_mib: int = 256
-    # The bytes of all deliveries, as a multiple of the limit.
-    offered: float = 10
-    clients_max: int = 3000
-    deliveries_max: int = 2_000_000
-    round_trip_max_s: float = 5
+def confined_node(limit_mib: int, stage: Stage, name: str = "n1", *, settings: dict[str, str], **options: Any) -> Node:
+    """A node that must detect its limit, and that the kernel kills beyond it."""
+    cgroup = limited_cgroup(stage, limit_mib * MIB, name)
+    assert cgroup, "--cgroup needs the permission to create a child of this process's memory cgroup"
+    settings = {key: value for key, value in settings.items() if key != "ROOKERY_NODE__MEMORY_BYTES_MAX"}
+    node = Node(stage, name, settings=settings, **options)
+    node.command = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', cgroup / "cgroup.procs", *node.command]
+    return node
 
 
-class Load:
-    """One workload with randomly drawn quantities. Nothing is sent before `start`."""
-
-    def __init__(self, run: Run, dice: random.Random, name: str, scale: Scale, loads: int) -> None:
-        self.run, self.dice, self.name = run, dice, name
-        self.clients = dice.choice([scale.clients_max // 10, scale.clients_max // 3, scale.clients_max]) // loads
-        self.payload = bytes(dice.choice([100, 1000, 2000, 8000, 50_000, 200_000]))
-        offered = min(scale.offered * scale.limit_mib * MIB / loads / self.clients, CLIENT_BYTES_MAX)
-        self.messages = max(1, min(int(offered) // len(self.payload), scale.deliveries_max // loads // self.clients))
-        self.stored_max = max(1, scale.limit_mib * MIB // 20 // len(self.payload))
-        self.qos, self.retain, self.is_kept = dice.randrange(2), dice.random() < 0.25, dice.random() < 0.3
-        self.stalled = int(self.clients * dice.choice([0, 0, 0.1, 0.5]))
-        self.awaited: list[tuple[Client, int, int]] = []
-        self.starts: list[Callable[[], None]] = []
-
-    def __str__(self) -> str:
-        flags = " retained" * self.retain + " persistent" * self.is_kept + f" {self.stalled} stalled" * bool(self.stalled)
-        return f"{self.name}({self.clients} x {self.messages} x {len(self.payload)} B, QoS {self.qos}{flags})"
-
-    def send_at_start(self, client: Client, topics: list[str], payload: bytes, *, retain: bool = False) -> None:
-        packets = [client.message(topic, payload, qos=1, retain=retain) for topic in topics]
-        self.starts.append(lambda: client.send(b"".join(packets)))
-        self.awaited.append((client, PUBACK, len(topics)))
-
-    def await_messages(self, subscribers: list[Client]) -> list[Client]:
-        """Stalls some of the subscribers, and returns the others."""
-        self.starts[:0] = [client.stall for client in subscribers[: self.stalled]]
-        self.awaited += [(client, PUBLISH, self.messages) for client in subscribers[self.stalled :]]
-        return subscribers[self.stalled :]
-
-
-def broadcast(load: Load) -> None:
-    """One backend addresses all devices, of which some also publish."""
-    fleet = load.run.subscribers(load.clients, lambda _: ["all"], load.qos, is_kept=load.is_kept)
-    load.send_at_start(load.run.client(), ["all"] * load.messages, load.payload, retain=load.retain)
-    for device in load.await_messages(fleet)[::10]:
-        load.send_at_start(device, ["replies"] * 3, load.payload)
-
-
-def catch_up(load: Load) -> None:
-    """All devices subscribe to retained messages."""
-    load.messages, load.retain = min(load.messages, load.stored_max), True
-    topics = [f"settings/{it}" for it in range(load.messages)]
-    load.run.client().publish(topics, 0, qos=1, retain=True, payload=load.payload)
-    fleet = load.run.connect(load.clients, is_kept=load.is_kept)
-    load.await_messages(fleet)
-    load.starts += [functools.partial(it.start_subscribe, ["settings/#"], load.qos) for it in fleet]
-
-
-def upload(load: Load) -> None:
-    """All devices send their backlogs to an offline archive."""
-    load.qos, load.stalled, load.is_kept, load.retain = 1, 0, True, False
-    # The disk sets the pace, so a smaller amount keeps the run short.
-    load.messages = max(1, load.messages // 4)
-    load.run.client(is_kept=True).subscribe(["readings/#"], 1).disconnect()
-    for device in load.run.connect(load.clients):
-        load.send_at_start(device, [f"readings/{device.client_id}"] * load.messages, load.payload)
-
-
-def pairs(load: Load) -> None:
-    """Each publisher streams to its own subscriber."""
-    load.clients, load.stalled, load.retain = load.clients // 2, load.stalled // 2, False
-    subscribers = load.run.subscribers(load.clients, lambda it: [f"pair/{it}"], load.qos, is_kept=load.is_kept)
-    for number, publisher in enumerate(load.run.connect(load.clients)):
-        load.send_at_start(publisher, [f"pair/{number}"] * load.messages, load.payload)
-    load.await_messages(subscribers)
-
-
-WORKLOADS = (broadcast, catch_up, upload, pairs)
-
-
-def start(run: Run, loads: list[Load]) -> None:
+def start(run: PressureRun, loads: list[Load], scale: Scale) -> None:
     """Filling all sockets can take seconds. The clients read meanwhile, or the node would find them stalled."""
+    run.begin(scale.slow_s)
     read_at = time.monotonic()
     for begin in (begin for load in loads for begin in load.starts):
         begin()
@@ -126,14 +55,18 @@ def start(run: Run, loads: list[Load]) -> None:
             read_at = time.monotonic()
 
 
-def finish(run: Run, loads: list[Load]) -> None:
-    def await_packets(client: Client, kind: int, count: int) -> None:
-        progress = f"of {count} packets {kind:#x} for client {client.client_id}"
-        run.until(lambda: client.seen[kind] >= count, lambda: f"{client.seen[kind]} {progress}")
+def finish(run: PressureRun, loads: list[Load]) -> None:
+    def await_packets(clients: list[Client], kind: int, count: int) -> None:
+        def seen() -> int:
+            return sum(client.seen[kind] for client in clients)
+
+        run.until(lambda: seen() >= count, lambda: f"{seen()} of {count} packets {kind:#x} for {clients[0].client_id}")
 
     for load in loads:
         for awaited in load.awaited:
             await_packets(*awaited)
+    run.has_visitors = False
+    run.visitors.until(lambda: not run.visitors.clients, lambda: f"{len(run.visitors.clients)} SUBSCRIBEs")
 
 
 def peak_mib(broker: Rookery) -> float:
@@ -143,29 +76,47 @@ def peak_mib(broker: Rookery) -> float:
     return max(it["VmHWM"] - it["RssFile"] for it in sizes) / 1024
 
 
-def run_seed(stage: Stage, seed: int, scale: Scale, *, cluster: bool = False) -> list[str]:
+def check_nodes(broker: Rookery, scale: Scale) -> list[str]:
+    if ended := [node for node in broker.servers if node.process.poll() is not None]:
+        return [f"{node.name} has ended with {node.process.returncode}" for node in ended]
+    peak, limits = peak_mib(broker), {node.metric("memory_limit_bytes") / MIB for node in broker.servers}
+    waits, closed = (sum(node.metric(f"{it}_total") for node in broker.servers) for it in ("memory_waits", "sessions_closed_slow"))
+    print(f"  peak {peak:.0f} of {scale.limit_mib} MiB, {waits:.0f} waits, {closed:.0f} closed as slow", end="")
+    print(f", {broker.cpu_s():.1f} s of CPU in the nodes", flush=True)
+    failures = [f"the nodes have limits of {limits} MiB"] * (limits != {scale.limit_mib})
+    return failures + [f"the peak is {peak:.0f} MiB"] * (peak >= scale.limit_mib)
+
+
+def run_seed(stage: Stage, seed: int, scale: Scale, *, in_cgroup: bool) -> list[str]:
     """Prints the run, and returns its failures."""
     dice, failures = random.Random(seed), []
-    variant, threads = Variant(tls=dice.random() < 0.25, cluster=cluster), dice.choice([1, 1, 4, 32])
+    variant = Variant(tls=dice.random() < 0.2, cluster=dice.random() < 0.5)
+    threads = dice.choice([1, 1, 4, scale.limit_mib // 16])
     settings = {"ROOKERY_NODE__CONNECTION_THREADS": str(threads), "ROOKERY_CLUSTER__LEASE_MS": "10000"}
-    broker = Rookery(stage, variant, limit_mib=scale.limit_mib, settings=settings)
-    workloads = dice.sample(WORKLOADS, dice.choice([2, 3]))
-    with neighbor(broker) as beside, contextlib.closing(Run(broker, variant, RECEIVE_BUFFER_BYTES)) as run:
-        loads = [Load(run, dice, it.__name__, scale, len(workloads)) for it in workloads]
+    new_node = functools.partial(confined_node, scale.limit_mib) if in_cgroup else Node
+    broker = Rookery(stage, variant, limit_mib=scale.limit_mib, settings=settings, new_node=new_node)
+    workloads = dice.sample(WORKLOADS, dice.choice([1, 2, 2, 3]))
+    with neighbor(broker) as beside, contextlib.closing(PressureRun(broker, variant)) as run:
+        loads = [Load(run, broker, dice, it.__name__, scale, len(workloads)) for it in workloads]
         try:
-            for workload, load in zip(workloads, loads):
-                workload(load)
-            print(f"seed {seed}: {variant}, {threads} threads,", *loads, flush=True)
-            start(run, loads)
+            try:
+                for workload, load in zip(workloads, loads):
+                    workload(load)
+            finally:
+                print(f"seed {seed}: {variant}, {threads} threads,", *loads, flush=True)
+            start(run, loads, scale)
             finish(run, loads)
-        except ShapeError as error:
+        except (ShapeError, OSError) as error:
             failures.append(f"{error}; clients paused for up to {run.longest_pass_s:.1f} s")
-    peak = peak_mib(broker)
-    waits = sum(node.metric("memory_waits_total") for node in broker.servers)
-    print(f"  peak {peak:.0f} of {scale.limit_mib} MiB, {waits:.0f} waits, neighbor {beside.longest_s:.1f} s", flush=True)
-    failures += [f"the peak is {peak:.0f} MiB"] * (peak >= scale.limit_mib)
     failures += [f"the neighbor waited {beside.longest_s:.1f} s"] * (beside.longest_s > scale.round_trip_max_s)
-    return failures + [beside.error] * bool(beside.error)
+    return check_nodes(broker, scale) + failures + [beside.error] * bool(beside.error)
+
+
+def warnings(stage: Stage) -> list[str]:
+    """The last warnings in each node's log."""
+    logs = sorted(stage.folder.glob("*.log"))
+    found = {log.stem: re.findall(r"(?:WARN|ERROR|panicked).*", log.read_text(errors="replace")) for log in logs}
+    return [f"\n    {name}: {line:.200}" for name, lines in found.items() for line in lines[-3:]]
 
 
 def seed_range(text: str) -> range:
@@ -181,22 +132,24 @@ def raise_file_limit() -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("program", type=pathlib.Path, help="a release build")
-    parser.add_argument("--seeds", type=seed_range, default=range(1, 11), help="FIRST..LAST; default: 1..10")
-    parser.add_argument("--cluster", action="store_true", help="use three nodes")
+    parser.add_argument("--seeds", type=seed_range, nargs="+", default=[range(1, 11)], help="FIRST..LAST; default: 1..10")
+    parser.add_argument("--cgroup", action="store_true", help="give each node a cgroup, instead of node.memory_bytes_max")
     for field in dataclasses.fields(Scale):
         kind = float if field.type is float else int
         parser.add_argument(f"--{field.name.replace('_', '-')}", type=kind, default=field.default, help="%(default)s")
     options = parser.parse_args()
     scale = Scale(**{field.name: getattr(options, field.name) for field in dataclasses.fields(Scale)})
+    enter_own_network()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     raise_file_limit()
-    failed = []
-    for seed in options.seeds:
-        with Stage(options.program.resolve()) as stage:
-            if failures := run_seed(stage, seed, scale, cluster=options.cluster):
-                print("  FAILED:", "; ".join(failures), flush=True)
-                failed.append(seed)
-    print(f"{len(options.seeds) - len(failed)} of {len(options.seeds)} seeds pass", *failed)
+    seeds, failed = [seed for some in options.seeds for seed in some], []
+    with distant_link():
+        for seed in seeds:
+            with Stage(options.program.resolve()) as stage:
+                if failures := run_seed(stage, seed, scale, in_cgroup=options.cgroup):
+                    print("  FAILED:", "; ".join(failures), *warnings(stage), flush=True)
+                    failed.append(seed)
+    print(f"{len(seeds) - len(failed)} of {len(seeds)} seeds pass", *failed)
     sys.exit(bool(failed))
 
 

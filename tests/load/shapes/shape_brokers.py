@@ -4,6 +4,7 @@ import dataclasses
 import json
 import pathlib
 import re
+from collections.abc import Callable
 from typing import Any
 
 from nodes import Node, cluster
@@ -51,7 +52,7 @@ class Broker:
     def memory_mib(self) -> float:
         """The anonymous memory of the largest process, which is what a container's limit cannot reclaim."""
         texts = (pathlib.Path(f"/proc/{server.process.pid}/status").read_text() for server in self.servers)
-        return max(int(size) for text in texts for size in re.findall(r"RssAnon:\s*(\d+)", text)) / 1024
+        return max((int(size) for text in texts for size in re.findall(r"RssAnon:\s*(\d+)", text)), default=0) / 1024
 
 
 class Mosquitto(Broker):
@@ -80,15 +81,16 @@ class Rookery(Broker):
         long_lease: bool = True,
         limit_mib: int = MEMORY_LIMIT_MIB,
         settings: dict[str, str] | None = None,
+        new_node: Callable[..., Node] = Node,
     ) -> None:
         settings = (settings or {}) | {"ROOKERY_NODE__MEMORY_BYTES_MAX": f"{limit_mib} MiB"}
         # All clients share one username.
         settings["ROOKERY_QUOTAS__RETAINED_TOPICS_PER_DEVICE_MAX"] = "100000"
         self.stage = stage
         if variant.cluster:
-            self.servers = cluster(stage, long_lease=long_lease, settings=settings)
+            self.servers = cluster(stage, long_lease=long_lease, settings=settings, new_node=new_node)
         else:
-            self.servers = [Node(stage, settings=settings).up()]
+            self.servers = [new_node(stage, settings=settings).up()]
         self.ports = [node.ports["mqtt"] for node in self.servers]
         self.client_ports = [node.ports["mqtts"] for node in self.servers] if variant.tls else self.ports
         self.login = {"id": USERNAME, "name": USERNAME, "passwords": {"main": stage.secret(PASSWORD)}}

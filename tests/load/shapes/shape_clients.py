@@ -40,10 +40,8 @@ class Client:
         self.run, self.client_id, self.version, self.last_id = run, client_id, version, 0
         self.input, self.output, self.is_blocked = b"", bytearray(), False
         self.on_message: Callable[[bytes], None] | None = None
-        self.seen, self.is_stalled = collections.Counter[int](), False
-        self.socket = raw_mqtt.Connection(HOST, port, STEP_MAX_S).socket
-        if run.receive_buffer_bytes:
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, run.receive_buffer_bytes)
+        self.seen, self.is_polled, self.read_bytes = collections.Counter[int](), True, READ_BYTES
+        self.socket = run.open_socket(port)
         if run.variant.tls:
             self.socket = TLS.wrap_socket(self.socket)
         self.socket.setblocking(False)
@@ -96,7 +94,7 @@ class Client:
         # The next read reports a lost connection.
         with contextlib.suppress(*RETRY_ERRORS, ConnectionError, ssl.SSLEOFError):
             del self.output[: self.socket.send(self.output)]
-        if self.is_blocked != bool(self.output) and not self.is_stalled:
+        if self.is_blocked != bool(self.output) and self.is_polled:
             self.is_blocked = bool(self.output)
             self.run.poll.modify(self.socket, select.EPOLLIN | (select.EPOLLOUT if self.output else 0))
 
@@ -104,9 +102,9 @@ class Client:
         """TLS returns one record at a time."""
         received = b""
         with contextlib.suppress(*RETRY_ERRORS):
-            while len(received) < READ_BYTES:
+            while len(received) < self.read_bytes:
                 try:
-                    more = self.socket.recv(READ_BYTES)
+                    more = self.socket.recv(self.read_bytes)
                 except (ConnectionError, ssl.SSLEOFError):
                     more = b""
                 if not more and not received:
@@ -171,16 +169,27 @@ class Client:
     def stall(self) -> None:
         """Stops reading."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        self.stop_polling()
+
+    def stop_polling(self) -> None:
         self.run.poll.unregister(self.socket)
-        self.is_stalled = True
+        self.is_polled = False
+
+    def resume_polling(self) -> None:
+        self.run.poll.register(self.socket, select.EPOLLIN)
+        self.is_polled, self.is_blocked = True, False
+        self.send()
+        # TLS may have buffered a part of a record.
+        self.read()
 
 
 class Run:
     """One shape at one size on one broker."""
 
-    def __init__(self, broker: Broker, variant: Variant, receive_buffer_bytes: int | None = None) -> None:
+    def __init__(self, broker: Broker, variant: Variant) -> None:
         self.broker, self.variant, self.qos = broker, variant, int(variant.persistent)
-        self.receive_buffer_bytes = receive_buffer_bytes
+        # The start of generated client IDs.
+        self.prefix = "c"
         self.poll, self.opened = select.epoll(), 0
         self.clients: dict[int, Client] = {}
         self.seen, self.awaited = collections.Counter[int](), collections.Counter[int]()
@@ -188,9 +197,12 @@ class Run:
         # A client may not have read for this long, because one thread serves them all.
         self.longest_pass_s = 0.0
 
-    def pump(self) -> None:
+    def open_socket(self, port: int) -> socket.socket:
+        return raw_mqtt.Connection(HOST, port, STEP_MAX_S).socket
+
+    def pump(self, timeout_s: float = SAMPLE_INTERVAL_S) -> None:
         started = time.monotonic()
-        for descriptor, event in self.poll.poll(SAMPLE_INTERVAL_S):
+        for descriptor, event in self.poll.poll(timeout_s):
             if event & select.EPOLLOUT:
                 self.clients[descriptor].send()
             if event & ~select.EPOLLOUT:
@@ -224,7 +236,7 @@ class Run:
             for _ in range(min(CONCURRENT_LOGINS, count - start)):
                 self.opened += 1
                 port = self.broker.client_ports[self.opened % len(self.broker.client_ports)]
-                clients.append(Client(self, client_id or f"c{self.opened}", port, **options))
+                clients.append(Client(self, client_id or f"{self.prefix}{self.opened}", port, **options))
             self.expect(CONNACK, len(clients) - start)
         return clients
 
@@ -237,14 +249,17 @@ class Run:
     def subscribers(
         self, count: int, filters: Callable[[int], list[str]], qos: int | None = None, *, is_kept: bool = False
     ) -> list[Client]:
-        """`filters` gives the subscriptions for a client's number."""
         clients = self.connect(count, is_kept=is_kept or self.variant.persistent)
-        for start in range(0, count, CONCURRENT_LOGINS):
+        self.subscribe_each(clients, filters, qos)
+        return clients
+
+    def subscribe_each(self, clients: list[Client], filters: Callable[[int], list[str]], qos: int | None) -> None:
+        """`filters` gives the subscriptions for a client's number."""
+        for start in range(0, len(clients), CONCURRENT_LOGINS):
             some = clients[start : start + CONCURRENT_LOGINS]
             for number, client in enumerate(some, start):
                 client.start_subscribe(filters(number), qos)
             self.expect(SUBACK, len(some))
-        return clients
 
     @contextlib.contextmanager
     def measure(self, results: int) -> Iterator[None]:
