@@ -22,6 +22,7 @@ use rookery_cli::output::{print_object, terminal, write};
 use rookery_egress::system_roots;
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
+use rookery_engine::observe::memory;
 use rookery_engine::store::clock_file::SavedClock;
 use rookery_engine::store::{
     DiskReserve, STORAGE_DIRECTORY, foreign_cluster, pending_compaction_bytes, remedies,
@@ -123,6 +124,9 @@ fn examine(config: &Config) -> Vec<CheckResult> {
     findings.extend(compaction_bytes.err().filter(|_| data_dir.is_dir()).as_ref().map(unreadable_manifest));
     let unsupported = config::unsupported_file_system(data_dir);
     findings.extend(unsupported.map(|text| finding("file system", CheckStatus::Warning, text)));
+    if !memory::is_measurable() {
+        findings.push(finding("memory", CheckStatus::Warning, memory::UNMEASURABLE));
+    }
     findings.extend(catalog(data_dir));
     findings.extend(rsa_certificate(config));
     findings.extend(config.notes.iter().map(|note| finding("configuration", CheckStatus::Warning, note)));

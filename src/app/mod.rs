@@ -61,7 +61,6 @@ use rookery_engine::actors::shard::wheel::TICK_MS;
 use rookery_engine::actors::shard::{self, OutboxLimits, Shards};
 use rookery_engine::actors::space_actor::SubscriptionSettings;
 use rookery_engine::actors::space_actor::activity;
-use rookery_engine::domain::memory::SOCKET_BUFFER_BYTES;
 use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::net::tls::TlsSetupError;
@@ -490,8 +489,7 @@ fn start_arbiters(shards: &Shards, limits: &Limits, forwarding: &Arc<Forwarding>
 fn outbox_limits(limits: &Limits) -> OutboxLimits {
     let redelivery_ticks = limits.redelivery_interval().as_millis() / u128::from(TICK_MS);
     OutboxLimits {
-        // The setting does not include the kernel's buffer, whose contents wait in the outbox instead.
-        plain_bytes_max: limits.outbox_bytes_max + SOCKET_BUFFER_BYTES,
+        plain_bytes_max: limits.outbox_bytes_max,
         window: WindowLimits {
             in_flight_messages_max: u16::try_from(limits.in_flight_messages_max).unwrap_or(u16::MAX),
             messages_max: limits.queue_messages_max,

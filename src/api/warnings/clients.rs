@@ -6,6 +6,7 @@ use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::queue::QueueReport;
 use rookery_engine::domain::session::SessionId;
+use rookery_engine::domain::shedding::BacklogLimit;
 use rookery_engine::domain::subscription::split_shared;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::observe::incidents::{Incident, IncidentKind, IncidentTable};
@@ -108,7 +109,10 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
             }
             IncidentKind::SlowSubscriber(limit) => (
                 &WarningKind::MESSAGES_DROPPED,
-                "disconnected as a slow subscriber".to_owned(),
+                match limit {
+                    BacklogLimit::OwnBurst => "disconnected".to_owned(),
+                    _ => "disconnected as a slow subscriber".to_owned(),
+                },
                 Some(limit.explanation()),
             ),
         };

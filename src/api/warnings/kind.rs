@@ -42,6 +42,9 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::MESSAGES_NOT_STORED,
     &WarningKind::DELIVERIES_DROPPED,
     &WarningKind::SPOOL_LAGGING,
+    &WarningKind::WAITING_FOR_MEMORY,
+    &WarningKind::LARGE_BACKLOG,
+    &WarningKind::MEMORY_UNMEASURED,
 ];
 
 impl WarningKind {
@@ -419,6 +422,39 @@ impl WarningKind {
             "Проверьте, не остановлена ли партиция: `rookery partition list`. Иначе сократите поток сохраняемых \
              сообщений крупнейшего потребителя или удалите его ненужные сессии.",
         ],
+    };
+
+    /// A node has made a tenant's work wait for credit for some seconds. This is a notice.
+    pub const WAITING_FOR_MEMORY: Self = Self {
+        code: "waiting_for_memory",
+        english: [
+            "Messages wait for memory",
+            "Nothing is lost. Speed up the subscribers with large backlogs, or give the node more memory.",
+        ],
+        russian: [
+            "Сообщения ожидают памяти",
+            "Ничего не теряется. Ускорьте подписчиков с большой очередью или выделите узлу больше памяти.",
+        ],
+    };
+
+    /// A subscriber has one of the largest backlogs on a node where work waits for memory. This is a notice.
+    pub const LARGE_BACKLOG: Self = Self {
+        code: "large_backlog",
+        english: [
+            "Subscribers hold memory that others wait for",
+            "Speed up or disconnect the subscriber. With QoS 1 and a persistent session, its backlog waits on disk.",
+        ],
+        russian: [
+            "Подписчики занимают память, которую ждут другие",
+            "Ускорьте или отключите подписчика. При QoS 1 и постоянной сессии его очередь хранится на диске.",
+        ],
+    };
+
+    /// A node finds no figure for its memory use. This is a notice.
+    pub const MEMORY_UNMEASURED: Self = Self {
+        code: "memory_unmeasured",
+        english: ["Memory is not measured", "Run the node on Linux, with a readable /proc."],
+        russian: ["Память не измеряется", "Запустите узел в Linux с доступным для чтения /proc."],
     };
 
     /// The summary and the advice.

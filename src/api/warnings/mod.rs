@@ -7,7 +7,7 @@
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 //! [`certificates`] finds the registries whose devices are about to be locked out.
 //! [`dropped`] gives notices, which have the form of a warning, but may be intended, and so are listed separately.
-//! [`spool`] gives the notice about a lagging spool.
+//! [`spool`] gives the notice about a lagging spool, and [`memory`] those about work that waits for memory.
 //! [`anonymous`] gives the notice about nodes that differ in their anonymous access.
 
 pub mod anonymous;
@@ -15,6 +15,7 @@ pub mod certificates;
 pub mod clients;
 pub mod dropped;
 pub mod kind;
+pub mod memory;
 pub mod rollouts;
 pub mod set;
 pub mod silence;

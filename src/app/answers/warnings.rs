@@ -8,7 +8,7 @@ use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
-use crate::api::warnings::{clients, dropped, spool};
+use crate::api::warnings::{clients, dropped, memory, spool};
 use crate::app::lifecycle::drain::Drain;
 use crate::diagnosis::language::Language;
 
@@ -34,6 +34,7 @@ pub fn collect(
     if catalog.epochs().next().map(|(node, _)| node) == environment.own_node.get() {
         spool::add_lag(&mut notices, &catalog, &environment.spaces.store_pacing);
     }
+    memory::add_node(&mut notices, &catalog, &environment.spaces, backlogs);
     name_conflicts(store, &mut warnings, &mut notices);
     if let Some(detail) = drain.rate_shortfall() {
         notices.add(&WarningKind::DRAIN_RATE_TOO_LOW, Affected::Cluster, 0, &detail);

@@ -9,6 +9,7 @@ use rookery_engine::actors::shard::Control;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::rounded_bytes;
 use rookery_engine::domain::memory::MemoryUse;
+use rookery_engine::observe::memory;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
@@ -39,6 +40,9 @@ pub async fn watch(
     let (mut renewed_at, mut routes_fitted_at) = (clock::monotonic(), clock::monotonic());
     let mut released_at = clock::monotonic();
     let (mut is_requested, mut has_warned) = (true, false);
+    if !memory::is_measurable() {
+        tracing::warn!(target: LOG_TARGET, "{}", memory::UNMEASURABLE);
+    }
     loop {
         let started = clock::monotonic();
         let is_renewal = is_requested || started - renewed_at >= RENEWAL_INTERVAL;
@@ -53,7 +57,9 @@ pub async fn watch(
                 snapshot_bytes: catalog.bytes_held_by_snapshot(),
                 queue_command_bytes: queues.pending_bytes(),
             };
-            census.renew_budget(shards, memory, storage, outboxes_bytes_max);
+            let spill_bytes = || monitor.spill_bytes(memory);
+            let waiters = census.renew_budget(shards, memory, storage, outboxes_bytes_max, spill_bytes);
+            environment.spaces.memory_waits.note(waiters, started);
             renewed_at = started;
         }
         if is_renewal && memory.is_low() && started - released_at >= RELEASE_INTERVAL_MIN {

@@ -132,6 +132,14 @@ impl SharingMonitor {
         Arc::clone(&self.reports.lock())
     }
 
+    /// How much the kernel may take of backlogs that would be shed. Only a configured limit leaves sockets out, and
+    /// then they get half of what the container or machine has beyond that limit.
+    pub(super) fn spill_bytes(&self, memory: MemoryUse) -> u64 {
+        self.configured_memory_bytes.map_or(0, |limit_bytes| {
+            memory::available_bytes().saturating_sub(limit_bytes.saturating_sub(memory.used_bytes)) / 2
+        })
+    }
+
     /// Measures the node's memory, and informs the memory guard. This call blocks.
     pub(super) fn measure_memory(&self, needs_purge: impl FnOnce(MemoryUse) -> bool) -> MemoryUse {
         let measurement = memory::measure(self.configured_memory_bytes, clock::monotonic());

@@ -1,6 +1,7 @@
 //! Turns a measurement of the node's memory and a census of all shards into a new budget. See "Memory budget" in
 //! `src/engine/DESIGN.md`.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,17 @@ use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::shard::holders::{MemoryVerdict, ShardCensus, SpillAllowance};
+use crate::actors::shard::holders::{MemoryVerdict, ShardCensus};
 use crate::actors::shard::{Control, Shards};
+use crate::actors::space::traffic::TenantKey;
 use crate::budget::MemoryAllowance;
 use crate::domain::memory::{COPIES_PER_READ, MemoryUse, PendingWork};
-use crate::domain::shedding::{BacklogLimit, connections_to_shed, lagging_tenants};
+use crate::domain::shedding::{
+    BacklogLimit, ConnectionMemory, connections_to_read_ahead, connections_to_shed, heavy_tenants,
+    lagging_tenants,
+};
 
 /// How long a measurement waits for a busy shard.
 const CENSUS_WAIT: Duration = Duration::from_secs(1);
@@ -47,53 +53,98 @@ impl NodeCensus {
         self.0.iter().flatten().map(bytes).sum()
     }
 
-    /// Renews the budget, and tells each shard whom to close.
+    fn by_tenant(&self, of: impl Fn(&ShardCensus) -> &HashMap<TenantKey, u64>) -> HashMap<TenantKey, u64> {
+        let mut totals = HashMap::new();
+        for (tenant, amount) in self.0.iter().flatten().flat_map(of) {
+            *totals.entry(*tenant).or_default() += amount;
+        }
+        totals
+    }
+
+    /// The connections that hold memory, each with the number of its shard.
+    fn holdings(&self) -> impl Iterator<Item = ((usize, LocalSlot), ConnectionMemory)> {
+        self.0.iter().enumerate().flat_map(|(shard, census)| {
+            let holdings = census.iter().flat_map(|it| &it.holdings);
+            holdings.map(move |(target, _, holding)| ((shard, *target), *holding))
+        })
+    }
+
+    /// Renews the budget, and tells each shard what to do. `spill_bytes` gives the memory that sockets may take outside
+    /// the node's limit. Returns how many pieces of work wait for memory, by tenant.
     pub fn renew_budget(
         self,
         shards: &Shards,
         memory: MemoryUse,
         storage: StorageWork,
         outboxes_bytes_max: u64,
-    ) {
-        let budget = &shards[0].budget;
+        spill_bytes: impl FnOnce() -> u64,
+    ) -> HashMap<TenantKey, u64> {
+        let (budget, shard_count) = (&shards[0].budget, shards.len() as u64);
         let is_complete = self.0.iter().all(Option::is_some);
-        let credit_bytes = memory.credit_bytes(PendingWork {
+        let draining = self.by_tenant(|it| &it.draining_bytes);
+        let heavy_tenants = heavy_tenants(memory, &draining);
+        let work = |draining_bytes: u64| PendingWork {
             promised_bytes: budget.promised_bytes() + self.total(|it| it.promised_bytes),
             held_bytes: budget.held_bytes() + storage.queue_command_bytes * (COPIES_PER_READ - 1),
-            draining_bytes: is_complete.then(|| self.total(|it| it.draining_bytes) + storage.snapshot_bytes),
-        });
-        let outbox_bytes: u64 = shards.iter().map(|shard| shard.buffered_bytes.get()).sum();
-        let recount_bytes = outboxes_bytes_max.abs_diff(outbox_bytes).max(RECOUNT_BYTES_MIN);
+            draining_bytes: is_complete.then_some(draining_bytes + storage.snapshot_bytes),
+        };
+        let credit_bytes = memory.credit_bytes(work(draining.values().sum()));
+        let of_others = draining.iter().filter(|(tenant, _)| !heavy_tenants.contains(*tenant));
+        let spare_bytes = memory.spare_credit_bytes(work(of_others.map(|(_, bytes)| bytes).sum()));
+        let spare_bytes = spare_bytes.saturating_sub(credit_bytes);
+        let is_short = memory.is_scarce() || credit_bytes == 0;
+        let mut waiters = self.by_tenant(|it| &it.waiters);
+        waiters.retain(|tenant, _| is_short && (spare_bytes == 0 || heavy_tenants.contains(tenant)));
+
+        let outbox_bytes =
+            self.total(|it| if memory.is_scarce() { it.outbox_bytes } else { it.excess_bytes });
+        let recount_bytes = outboxes_bytes_max.saturating_sub(outbox_bytes).max(RECOUNT_BYTES_MIN);
         budget.renew(MemoryAllowance {
             credit_bytes,
             // Early enough that nobody waits for the measurement on a node with free memory.
             measure_after_bytes: (credit_bytes / 2).max(memory.unmeasured_bytes_min()).min(recount_bytes),
             held_bytes_max: memory.held_bytes_max(),
         });
+        let shed = connections_to_shed(memory, self.holdings().collect());
         let by_tenant =
             self.0.iter().flatten().flat_map(|it| &it.holdings).map(|(_, tenant, it)| (*tenant, *it));
         let verdict = MemoryVerdict {
             is_credit_withheld: credit_bytes == 0,
             are_outboxes_full: outbox_bytes > outboxes_bytes_max,
-            spill_allowance: SpillAllowance {
-                above_bytes: outboxes_bytes_max / 2,
-                sockets_max: memory.spilling_sockets_max() / shards.len(),
+            spill_bytes: if shed.is_empty() || memory.is_nearly_full() {
+                0
+            } else {
+                spill_bytes() / shard_count
             },
+            prefetch_bytes_max: memory.prefetch_bytes_max().map(|bytes| bytes / shard_count),
+            spare_credit_bytes: spare_bytes.div_ceil(shard_count),
+            heavy_tenants: Arc::new(heavy_tenants),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
+            read_ahead: Vec::new(),
             shed: Vec::new(),
         };
         let mut verdicts = vec![verdict; shards.len()];
-        let holdings = self.0.into_iter().enumerate().flat_map(|(shard, census)| {
-            census.unwrap_or_default().holdings.into_iter().map(move |(target, _, it)| ((shard, target), it))
-        });
-        for ((shard, target), holding) in connections_to_shed(memory, holdings.collect()) {
-            let reason = match holding.is_input() {
-                true => CloseReason::NoMemoryForPacket,
-                false => CloseReason::SlowSubscriber(BacklogLimit::Memory),
-            };
-            verdicts[shard].shed.push((target, reason));
+        if is_short {
+            for (shard, target) in connections_to_read_ahead(memory, self.holdings()) {
+                verdicts[shard].read_ahead.push(target);
+            }
+        }
+        for ((shard, target), holding) in shed {
+            verdicts[shard].shed.push((target, reason_to_shed(holding)));
         }
         shards.iter().zip(verdicts).for_each(|(shard, verdict)| shard.control(Control::Memory(verdict)));
+        waiters
     }
+}
+
+fn reason_to_shed(holding: ConnectionMemory) -> CloseReason {
+    if holding.is_input() {
+        return CloseReason::NoMemoryForPacket;
+    }
+    CloseReason::SlowSubscriber(if holding.is_unread() {
+        BacklogLimit::OwnBurst
+    } else {
+        BacklogLimit::Memory
+    })
 }

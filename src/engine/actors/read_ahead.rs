@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use crate::actors::close::CloseReason;
 use crate::actors::remainders::Remainder;
 use crate::domain::catalog::Moment;
-use crate::domain::memory::MemoryUse;
+use crate::domain::memory::{MemoryUse, READ_AHEAD_STEP_BYTES};
 use crate::domain::principal::SpaceId;
+use crate::domain::shedding::PausedPublisher;
 
 /// The limit of the whole node.
 const NODE_BYTES_MAX: usize = 64 << 20;
@@ -38,7 +39,7 @@ struct PoolUsage {
 impl ReadAheadPool {
     /// Adapts the limit to a measurement.
     pub fn fit_into(&self, memory: MemoryUse) {
-        let bytes_max = memory.scarce_read_ahead_bytes().map(|it| it.min(NODE_BYTES_MAX as u64) as usize);
+        let bytes_max = memory.prefetch_bytes_max().map(|it| it.min(NODE_BYTES_MAX as u64) as usize);
         self.0.lock().scarce_bytes_max = bytes_max;
     }
 
@@ -110,6 +111,8 @@ pub struct ReadAhead {
     counted_bytes: usize,
     /// Up to this many counted bytes, the pool's limits do not apply.
     guaranteed_bytes: usize,
+    /// What [`Self::extend`] has added to that.
+    extra_bytes: u64,
     /// Set once nothing more may be read: after DISCONNECT, the end of the stream, or a malformed or oversized packet.
     pub is_stopped: bool,
     /// Whether the last packet is a DISCONNECT.
@@ -135,6 +138,7 @@ impl ReadAhead {
             chunk_bytes: 0,
             counted_bytes: 0,
             guaranteed_bytes: buffered_bytes + GUARANTEED_BYTES,
+            extra_bytes: 0,
             is_stopped: false,
             has_disconnect: false,
             end: None,
@@ -152,6 +156,19 @@ impl ReadAhead {
         }
         let guaranteed = self.guaranteed_bytes.saturating_sub(self.counted_bytes);
         self.pool.room(&self.space, self.counted_bytes, is_short_of_memory).max(guaranteed)
+    }
+
+    /// `None` if nothing more will be read.
+    pub fn state(&self, is_short_of_memory: bool) -> Option<PausedPublisher> {
+        let is_full = self.room(is_short_of_memory) == 0;
+        (!self.is_stopped).then_some(PausedPublisher { extra_bytes: self.extra_bytes, is_full })
+    }
+
+    /// Lets the connection read one step beyond the pool's limits, toward its acknowledgements.
+    pub fn extend(&mut self) {
+        self.guaranteed_bytes =
+            self.guaranteed_bytes.max(self.counted_bytes) + READ_AHEAD_STEP_BYTES as usize;
+        self.extra_bytes += READ_AHEAD_STEP_BYTES;
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The thresholds at which a node protects itself from running out of memory. The cheapest remedy comes first.
 
-/// From this usage on, paused publishers are read ahead only a little, and spare buffers are freed.
+/// From this usage on, little is loaded before it is needed, and spare buffers are freed.
 const SCARCE_PERCENT: u64 = 65;
 /// Credit runs out as the usage approaches this. From here on, stalled clients are shed.
 const BACKPRESSURE_PERCENT: u64 = 75;
@@ -26,11 +26,13 @@ pub const LARGE_PACKET_BYTES: usize = 8 * 1024;
 pub const SMALL_WORK_BYTES: usize = 10 * 1024;
 /// Without credit, a connection is not read while more than this of its publishes is unfinished.
 pub const SMALL_UNFINISHED_BYTES: usize = SMALL_WORK_BYTES / 2;
+/// A publisher whose acknowledgements are unread is read ahead by this much at a time.
+pub const READ_AHEAD_STEP_BYTES: u64 = 128 * 1024;
 /// What one delivery costs in addition to its copied bytes.
 pub const DELIVERY_BYTES: usize = 128;
 /// The kernel accepts no more data for a client once this much is unsent (`TCP_NOTSENT_LOWAT`).
 pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
-/// What the kernel buffers without that limit, by Linux's default of `net.ipv4.tcp_wmem`.
+/// The most that the kernel buffers without that limit, by Linux's default of `net.ipv4.tcp_wmem`.
 pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The largest user reaches the thresholds for data and sessions at most this much earlier than small users.
 const RESERVE_PERCENT_MAX: u64 = 10;
@@ -78,7 +80,7 @@ impl MemoryUse {
         self.limit_bytes / 100 * percent
     }
 
-    /// Whether the node limits reading ahead, and frees its spare buffers.
+    /// Whether the node limits prefetching, and frees its spare buffers.
     pub fn is_scarce(self) -> bool {
         self.used_bytes >= self.percent_of_limit(SCARCE_PERCENT)
     }
@@ -117,7 +119,7 @@ impl MemoryUse {
     }
 
     /// How much work may be under way, however full the node is.
-    fn work_bytes_min(self) -> u64 {
+    pub(super) fn work_bytes_min(self) -> u64 {
         self.percent_of_limit(WORK_PERCENT_MIN).min(self.free_bytes() / 2)
     }
 
@@ -127,6 +129,14 @@ impl MemoryUse {
         let left_of_minimum =
             work.draining_bytes.map_or(0, |bytes| self.work_bytes_min().saturating_sub(bytes));
         room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
+    }
+
+    /// The credit for the tenants that have little under way, given only their `work`. Each of them can leave another
+    /// backlog, so this ends before stored messages would be rejected.
+    pub fn spare_credit_bytes(self, work: PendingWork) -> u64 {
+        let room = self.work_bytes_min().min(self.room_for_data());
+        let left = work.draining_bytes.map_or(0, |bytes| room.saturating_sub(bytes));
+        left.saturating_sub(work.promised_bytes) / COPIES_PER_READ
     }
 
     /// As [`unsaved_queue_bytes_max`], for the memory that is free now. No credit pays for a checkpoint's copies.
@@ -139,9 +149,18 @@ impl MemoryUse {
         self.limit_bytes / UNMEASURED_FRACTION
     }
 
+    /// Half of the work that may always be under way on a node that is not nearly full.
+    fn small_total_bytes(self) -> u64 {
+        self.percent_of_limit(WORK_PERCENT_MIN) / 2
+    }
+
+    fn room_until_nearly_full(self) -> u64 {
+        self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes)
+    }
+
     /// The total that stalled clients may keep while memory is low.
     pub fn overdue_bytes_max(self) -> u64 {
-        self.percent_of_limit(WORK_PERCENT_MIN) / 2
+        (self.room_until_nearly_full() / 2).max(self.small_total_bytes())
     }
 
     /// The total backlog of subscribers above which small messages need credit too.
@@ -151,11 +170,12 @@ impl MemoryUse {
 
     /// The total that other clients may keep on a nearly full node: twice the work that its credit allows.
     pub fn progressing_bytes_max(self) -> u64 {
-        self.free_bytes().clamp(self.overdue_bytes_max(), 2 * self.percent_of_limit(WORK_PERCENT_MIN))
+        self.free_bytes().clamp(self.small_total_bytes(), 2 * self.percent_of_limit(WORK_PERCENT_MIN))
     }
 
-    /// The total that paused publishers may be read ahead; `None` while memory sets no limit.
-    pub fn scarce_read_ahead_bytes(self) -> Option<u64> {
+    /// The total that may be loaded before it is needed: from paused publishers, and separately from the queues of
+    /// shared subscriptions. `None` while memory sets no limit.
+    pub fn prefetch_bytes_max(self) -> Option<u64> {
         self.is_scarce().then(|| (self.work_bytes_min() / 2).max(self.unmeasured_bytes_min()))
     }
 
@@ -169,19 +189,12 @@ impl MemoryUse {
 
     /// This much unread data in the kernel is no reason to shrink the receive buffers.
     pub fn unread_bytes_max(self) -> u64 {
-        self.percent_of_limit(WORK_PERCENT_MIN) / 2
-    }
-
-    /// How many sockets may each take [`SOCKET_BUFFER_BYTES`] of unsent data, which the node cannot shed.
-    pub fn spilling_sockets_max(self) -> usize {
-        let room = self.percent_of_limit(SCARCE_PERCENT).saturating_sub(self.used_bytes);
-        usize::try_from(room / 2).unwrap_or(usize::MAX) / SOCKET_BUFFER_BYTES
+        self.small_total_bytes()
     }
 
     /// How much memory password hashes, API calls and other short work may hold together.
     pub fn held_bytes_max(self) -> u64 {
-        let room = self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes);
-        room.max(self.work_bytes_min()) / COPIES_PER_READ
+        self.room_until_nearly_full().max(self.work_bytes_min()) / COPIES_PER_READ
     }
 
     /// How many persistent sessions may be connected although the node accepts no new connections.

@@ -28,6 +28,10 @@ impl Transport for ClientStream<Stream> {
         self.stream_mut().set_unsent_limited(is_limited)
     }
 
+    fn send_buffer_bytes(&mut self) -> usize {
+        self.stream_mut().send_buffer_bytes()
+    }
+
     fn unread_bytes(&mut self) -> u64 {
         self.stream_mut().unread_bytes()
     }

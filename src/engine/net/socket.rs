@@ -15,6 +15,13 @@ const LISTEN_BACKLOG: i32 = 4096;
 /// With a window below one segment, a client sends only when its probe timer fires. Loopback has segments of 64 KiB.
 const RECEIVE_SEGMENTS_MIN: u32 = 4;
 
+/// The socket option that says which buffers have a fixed size. Linux has had it since 5.15.
+#[cfg(target_os = "linux")]
+const SO_BUF_LOCK: i32 = 72;
+
+/// A receive buffer that cannot grow any more is restored to at least this size, which suits a distant link.
+const FIXED_RECEIVE_BYTES_MIN: u32 = 1 << 20;
+
 /// The default of [`SocketSettings::user_timeout`].
 const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -124,6 +131,11 @@ pub fn set_unsent_limited(stream: &tokio::net::TcpStream, is_limited: bool) {
     limit_unsent(&SockRef::from(stream), if is_limited { UNSENT_BYTES_MAX } else { 0 });
 }
 
+/// What the kernel would buffer without that limit. Linux grows this with the connection's congestion window.
+pub fn send_buffer_bytes(stream: &tokio::net::TcpStream) -> io::Result<usize> {
+    SockRef::from(stream).send_buffer_size()
+}
+
 /// The bytes that wait in the receive buffer.
 pub fn unread_bytes(stream: &tokio::net::TcpStream) -> io::Result<u64> {
     Ok(rustix::io::ioctl_fionread(stream)?)
@@ -139,8 +151,25 @@ pub fn shrink_receive_buffer(stream: &tokio::net::TcpStream, bytes_max: u32) -> 
     Ok(earlier_bytes)
 }
 
-/// Sets the memory that the receive buffer may take. `net.core.rmem_max` can lower it.
-pub fn set_receive_buffer(stream: &tokio::net::TcpStream, bytes: u32) -> io::Result<()> {
+/// Undoes [`shrink_receive_buffer`], and lets the kernel grow the buffer again.
+pub fn restore_receive_buffer(stream: &tokio::net::TcpStream, earlier_bytes: u32) -> io::Result<()> {
+    set_receive_buffer(stream, earlier_bytes)?;
+    unlock_buffers(stream).or_else(|_| set_receive_buffer(stream, earlier_bytes.max(FIXED_RECEIVE_BYTES_MIN)))
+}
+
+#[cfg(target_os = "linux")]
+fn unlock_buffers(stream: &tokio::net::TcpStream) -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+    Ok(uapi::setsockopt(stream.as_raw_fd(), uapi::c::SOL_SOCKET, SO_BUF_LOCK, &0_i32)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn unlock_buffers(_stream: &tokio::net::TcpStream) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Fixes the memory that the receive buffer may take. `net.core.rmem_max` can lower it.
+fn set_receive_buffer(stream: &tokio::net::TcpStream, bytes: u32) -> io::Result<()> {
     // Linux doubles the value for its own bookkeeping.
     SockRef::from(stream).set_recv_buffer_size(bytes as usize / 2)
 }
@@ -234,8 +263,13 @@ mod tests {
             client.send(b"abc").unwrap();
             stream.readable().await.unwrap();
             assert_eq!(unread_bytes(&stream).unwrap(), 3);
-            set_receive_buffer(&stream, earlier_bytes).unwrap();
-            assert_eq!(size(), usual_bytes);
+            restore_receive_buffer(&stream, earlier_bytes).unwrap();
+            // A restored buffer kept its size, so a distant gateway stayed slow until it reconnected.
+            let (socket, mut locks) = (std::os::fd::AsRawFd::as_raw_fd(&stream), -1_i32);
+            match uapi::getsockopt(socket, uapi::c::SOL_SOCKET, SO_BUF_LOCK, &mut locks) {
+                Ok(_) => assert_eq!((size(), locks), (usual_bytes, 0)),
+                Err(_) => assert!(size() > usual_bytes),
+            }
         }
     }
 

@@ -215,12 +215,17 @@ impl Stream {
         self.inner.socket().attached().map(|stream| socket::set_unsent_limited(&stream, is_limited)).is_ok()
     }
 
+    /// How much the kernel would buffer for the client if unsent data were not limited.
+    pub fn send_buffer_bytes(&mut self) -> usize {
+        self.inner.socket().attached().and_then(|stream| socket::send_buffer_bytes(&stream)).unwrap_or(0)
+    }
+
     /// The bytes that wait in the kernel's receive buffer.
     pub fn unread_bytes(&mut self) -> u64 {
         self.inner.socket().attached().and_then(|stream| socket::unread_bytes(&stream)).unwrap_or(0)
     }
 
-    /// Shrinks the kernel's receive buffer, or restores its earlier size.
+    /// Shrinks the kernel's receive buffer, or undoes that.
     pub fn limit_receive_buffer(&mut self, bytes_max: Option<u32>) {
         let Ok(stream) = self.inner.socket().attached() else { return };
         // Setting options fails only on a broken socket, which receives no more data.
@@ -228,7 +233,7 @@ impl Stream {
             let earlier_bytes = socket::shrink_receive_buffer(&stream, bytes_max).unwrap_or(0);
             self.usual_receive_bytes = self.usual_receive_bytes.or(NonZeroU32::new(earlier_bytes));
         } else if let Some(bytes) = self.usual_receive_bytes.take() {
-            socket::set_receive_buffer(&stream, bytes.get()).unwrap_or_default();
+            socket::restore_receive_buffer(&stream, bytes.get()).unwrap_or_default();
         }
     }
 

@@ -24,6 +24,10 @@ const LIMIT_LIFETIME: Duration = Duration::from_millis(250);
 /// The counter in `memory.stat` of cgroup v2 for the buffers of sockets.
 const SOCKET_BUFFERS: &str = "sock";
 
+/// What a node says unless [`is_measurable`].
+pub const UNMEASURABLE: &str =
+    "the system does not report the node's memory use, so the node cannot stay within a memory limit";
+
 static OPEN_SOCKETS: AtomicU64 = AtomicU64::new(0);
 
 /// Counts a client's socket toward the measured memory until it is dropped.
@@ -53,6 +57,8 @@ struct CgroupVersion {
     inherited_limit: Option<&'static str>,
     /// The counters in `memory.stat` for memory that cannot be reclaimed.
     counters: &'static [&'static str],
+    /// The file with the total usage, which includes the page cache.
+    usage_file: &'static str,
     /// The part of [`SOCKET_BYTES`] that the counters omit.
     omitted_socket_bytes: u64,
     /// A file that is missing, or has 0, if the cgroup does not pay for kernel memory.
@@ -67,6 +73,7 @@ static VERSIONS: [CgroupVersion; 2] = [
         limit_files: &["memory.limit_in_bytes"],
         inherited_limit: Some("hierarchical_memory_limit"),
         counters: &["total_rss", "total_shmem"],
+        usage_file: "memory.usage_in_bytes",
         omitted_socket_bytes: SOCKET_BYTES,
         kernel_usage_file: Some("memory.kmem.usage_in_bytes"),
     },
@@ -76,6 +83,7 @@ static VERSIONS: [CgroupVersion; 2] = [
         limit_files: &["memory.max", "memory.high"],
         inherited_limit: None,
         counters: &["anon", "shmem", SOCKET_BUFFERS, "kernel_stack", "pagetables", "slab_unreclaimable"],
+        usage_file: "memory.current",
         omitted_socket_bytes: PINNED_SOCKET_BYTES,
         kernel_usage_file: None,
     },
@@ -128,6 +136,24 @@ fn available_below(root: &Path) -> u64 {
     limit_bytes.saturating_sub(used_bytes).min(of_machine.map_or(u64::MAX, |kib| kib * 1024))
 }
 
+/// Whether the system reports the memory of this process. Otherwise it counts as 0.
+pub fn is_measurable() -> bool {
+    process_bytes(Path::new("/")).is_some()
+}
+
+/// The process's anonymous memory. A sandbox such as gVisor does not report that, so the lowest upper bound stands in:
+/// the process with its mapped files, its cgroup with the page cache, or the anonymous memory of all processes.
+fn process_bytes(root: &Path) -> Option<u64> {
+    let status = read(&root.join("proc/self/status"));
+    let bytes = |text: &str, key: &str| number(text, key).map(|kib| kib * 1024);
+    bytes(&status, "RssAnon:").filter(|bytes| *bytes > 0).or_else(|| {
+        let of_cgroup = own_cgroups(root)
+            .and_then(|(version, directories)| value(&directories.first()?.join(version.usage_file)));
+        let of_machine = bytes(&read(&root.join("proc/meminfo")), "AnonPages:");
+        [bytes(&status, "VmRSS:"), of_cgroup, of_machine].into_iter().flatten().filter(|it| *it > 0).min()
+    })
+}
+
 /// Measures now. A `configured` limit replaces the detected one.
 pub fn measure(configured: Option<u64>, now: Instant) -> Measurement {
     static DETECTED: Mutex<Option<(Instant, Arc<MemoryLimit>)>> = Mutex::new(None);
@@ -175,8 +201,7 @@ impl MemoryLimit {
             sockets,
         };
         let of_process = |limit_bytes, socket_bytes| {
-            let own_kib = number(&read(&root.join("proc/self/status")), "RssAnon:").unwrap_or(0);
-            measurement(own_kib * 1024 + socket_bytes, limit_bytes, socket_bytes)
+            measurement(process_bytes(root).unwrap_or(0) + socket_bytes, limit_bytes, socket_bytes)
         };
         match self {
             Self::Configured(bytes) => of_process(*bytes, 0),
@@ -336,6 +361,28 @@ mod tests {
         assert_eq!(with_ten_sockets("", &[]), (2048 + 40_960, 40_960));
         let configured = MemoryLimit::Configured(50_000).measure(machine("", &[]).path(), 10);
         assert_eq!((configured.memory.used_bytes, configured.socket_bytes), (2048, 0));
+    }
+
+    #[test]
+    fn without_anonymous_memory_the_lowest_upper_bound_counts() {
+        // In gVisor, a node measured 0 bytes and stored messages beyond its limit.
+        for (status, usage, machine_use, expected) in [
+            ("VmRSS:\t 9 kB\n", "", "", Some(9216)),
+            ("VmRSS:\t 9 kB\n", "5000\n", "", Some(5000)),
+            ("VmRSS:\t 9 kB\n", "5000\n", "AnonPages: 3 kB\n", Some(3072)),
+            ("VmRSS:\t 9 kB\nRssAnon:\t 0 kB\n", "0\n", "AnonPages: 800 kB\n", Some(9216)),
+            ("", "", "", None),
+        ] {
+            let files = [("memory/memory.limit_in_bytes", "70000"), ("memory/memory.usage_in_bytes", usage)];
+            let root = machine("4:memory:/\n", &files);
+            fs::write(root.path().join("proc/self/status"), status).unwrap();
+            fs::write(root.path().join("proc/meminfo"), format!("MemTotal: 1000 kB\n{machine_use}")).unwrap();
+            assert_eq!(process_bytes(root.path()), expected);
+            for limit in [MemoryLimit::Configured(70_000), MemoryLimit::detect(root.path())] {
+                let memory = MemoryUse { used_bytes: expected.unwrap_or(0), limit_bytes: 70_000 };
+                assert_eq!(limit.measure(root.path(), 0).memory, memory);
+            }
+        }
     }
 
     #[test]

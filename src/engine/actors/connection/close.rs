@@ -96,7 +96,8 @@ impl ConnectionActor {
         }
         flusher::write_now(&mut shard, self.slot);
         let is_blocked = self.link.write_blocked.get();
-        let is_reset = is_blocked && *reason == CloseReason::SlowSubscriber(BacklogLimit::Memory);
+        let is_reset = is_blocked
+            && matches!(reason, CloseReason::SlowSubscriber(BacklogLimit::Memory | BacklogLimit::OwnBurst));
         let is_graceful =
             !is_reset && *reason != CloseReason::ConnectionLost && !self.link.is_unwritable.get();
         let unwritten = (is_blocked && is_graceful).then(|| flusher::take_unwritten(&mut shard, self.slot));

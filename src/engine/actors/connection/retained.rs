@@ -262,9 +262,7 @@ impl LiveSession {
                 match shard.room_for_retained(target, due.qos, bytes) {
                     Room::Now => {
                         shard.ahead_of_held(target, |shard| {
-                            shard.with_configured_limits(|shard| {
-                                shard.deliver_retained(target, &due, &identifiers)
-                            });
+                            shard.deliver_retained(target, &due, &identifiers);
                         });
                         catch_up.has_used_window |= due.qos != QoS::AtMostOnce;
                     }

@@ -151,9 +151,8 @@ impl LiveSession {
             let stored = listed.filter(|_| pacing.is_none()).unwrap_or_default();
             // All filters of a SUBSCRIBE have the same subscription identifier.
             let identifier = requests.first().and_then(|asked| asked.options.identifier);
-            let left_out = shard.ahead_of_held(slot.into(), |shard| {
-                shard.with_configured_limits(|shard| shard.send_stored(slot, stored, identifier))
-            });
+            let left_out =
+                shard.ahead_of_held(slot.into(), |shard| shard.send_stored(slot, stored, identifier));
             if message.bypasses_queue && !stored.is_empty() {
                 let filters = requests.iter().map(|asked| asked.filter.clone());
                 shard.feeds().note_bypassed(slot.into(), filters, message.position, left_out == 0);
@@ -263,8 +262,7 @@ impl ShardState {
     /// Whether [`Self::send_stored`] would send all of these messages.
     fn has_room_for_list(&mut self, slot: OutboxSlot, stored: &[StoredDelivery]) -> bool {
         let bytes = stored.iter().map(StoredDelivery::bytes).sum();
-        stored.is_empty()
-            || self.with_configured_limits(|it| it.has_room_for_all(slot.into(), stored.len(), bytes))
+        stored.is_empty() || self.has_room_for_all(slot.into(), stored.len(), bytes)
     }
 
     /// Sends stored messages, and returns how many were skipped because the session's queue is full. Closing the

@@ -52,7 +52,7 @@ impl ShardState {
     /// Sends queued messages while the window has room.
     #[inline(never)]
     fn send_waiting(&mut self, target: LocalSlot) {
-        let (limits, tick) = (self.configured.window, self.wheel.now());
+        let (limits, tick) = (self.limits.window, self.wheel.now());
         while let Some(outbox) = self.get(target) {
             let limits = outbox.window_limits(limits);
             let window = &mut outbox.acknowledgements().window;

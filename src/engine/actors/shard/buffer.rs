@@ -48,12 +48,17 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
         false
     }
 
+    /// How much the kernel would buffer for the client if unsent data were not limited.
+    fn send_buffer_bytes(&mut self) -> usize {
+        0
+    }
+
     /// The bytes that wait in the kernel's receive buffer.
     fn unread_bytes(&mut self) -> u64 {
         0
     }
 
-    /// Shrinks the kernel's receive buffer, or restores its earlier size.
+    /// Shrinks the kernel's receive buffer, or undoes that.
     fn limit_receive_buffer(&mut self, _bytes_max: Option<u32>) {}
 
     /// Whether the bytes travel in TLS records. An empty slice in a vectored write then ends a record.

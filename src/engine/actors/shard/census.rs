@@ -4,13 +4,15 @@ use super::buffer::BufferPool;
 use super::holders::{Holder, MemoryVerdict, ShardCensus};
 use super::link::{LargePacket, Link};
 use super::outbox::Outbox;
+use super::pause::PauseReason;
 use super::reading::check_reserved_bytes;
 use super::state::ShardState;
 use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
+use crate::actors::read_ahead::ReadAhead;
 use crate::domain::memory::{COPIES_PER_READ, SMALL_UNFINISHED_BYTES, UNSENT_BYTES_MAX};
-use crate::domain::shedding::{ConnectionMemory, SMALL_BACKLOG_BYTES};
+use crate::domain::shedding::{ConnectionMemory, PausedPublisher, SMALL_BACKLOG_BYTES};
 
 /// A connection with a large backlog is overdue after this many ticks without progress.
 pub(super) const BACKLOG_TICKS_MAX: u32 = 6;
@@ -27,6 +29,7 @@ struct CensusTime {
     tick: u32,
     /// For how long measurements have granted no credit, if the last one has not.
     ticks_without_credit: Option<u32>,
+    is_short_of_memory: bool,
 }
 
 /// Whether the client has kept a large packet incomplete for too long. The time restarts while the server is not
@@ -48,6 +51,15 @@ fn check_packet_overdue(link: &Link, tick: u32) -> bool {
 /// Whether the server is the reason why a connection's output does not advance. An unwritable socket rules that out.
 fn is_output_held_up(link: &Link) -> bool {
     !link.write_blocked.get() && (link.is_held_up() || link.is_waiting_for(ConnectionWork::Write))
+}
+
+/// The state of a publisher that is paused for memory, if its acknowledgements may be on their way behind its messages.
+fn paused_publisher(outbox: &Outbox, link: &Link, time: CensusTime) -> Option<PausedPublisher> {
+    if !link.is_paused_for(PauseReason::Memory) || outbox.inspect(time.tick).in_flight_messages == 0 {
+        return None;
+    }
+    let is_sending = time.tick.wrapping_sub(outbox.deadlines.last_read_tick) < BACKLOG_TICKS_MAX;
+    link.with_ahead(|ahead| ahead.state(time.is_short_of_memory))?.filter(|it| it.is_full || is_sending)
 }
 
 impl Holder {
@@ -107,29 +119,42 @@ impl ShardCensus {
         let stalled_ticks =
             if sending_and_socket > 0 { holder.check_stalled_ticks(outbox, link, tick) } else { 0 };
         let is_stalled = falls_behind || stalled_ticks >= ticks_max;
-        let is_draining = !falls_behind && stalled_ticks < BACKLOG_TICKS_MAX;
         let is_packet_overdue = check_packet_overdue(link, tick);
+        let holding = ConnectionMemory {
+            output_bytes,
+            is_stalled,
+            overdue_input_bytes: if is_packet_overdue { input_bytes } else { 0 },
+            paused: paused_publisher(outbox, link, time),
+        };
+        self.holdings.extend(holding.may_be_shed().then_some((holder.target, outbox.tenant(), holding)));
+        self.outbox_bytes += (sending + held) as u64;
+        self.excess_bytes += outbox.excess_weight((sending + held) as u64);
 
         // What only more credit can free must not count, or it would keep that credit from ever coming.
-        let waits_to_read =
-            link.large_packet.get() == LargePacket::Waiting || link.is_waiting_for(ConnectionWork::Publish);
-        if is_draining && !waits_to_read && !link.is_waiting_for(ConnectionWork::Write) {
-            self.draining_bytes += sending_and_socket as u64;
-        }
+        let (waits_to_read, waits_to_publish) =
+            (link.large_packet.get() == LargePacket::Waiting, link.is_paused_for(PauseReason::Memory));
+        let needs_credit = match waits_to_publish {
+            true if holding.is_unread() => !holding.is_worth_reading(),
+            true => holder.output.idle_ticks(tick) >= BACKLOG_TICKS_MAX,
+            false => waits_to_read,
+        };
+        let is_draining = !falls_behind
+            && stalled_ticks < BACKLOG_TICKS_MAX
+            && !needs_credit
+            && !link.is_waiting_for(ConnectionWork::Write);
+        let mut draining_bytes = if is_draining { sending_and_socket as u64 } else { 0 };
         let silent_ticks = tick.wrapping_sub(outbox.deadlines.last_read_tick);
         let is_silent = silent_ticks >= BACKLOG_TICKS_MAX || is_packet_overdue;
         self.promised_bytes += check_reserved_bytes(link, is_silent) as u64;
         let is_receiving = link.is_paused() || silent_ticks <= 1;
         if !holder.check_input_stuck(outbox, link, time) {
-            let is_advancing = is_receiving && !is_packet_overdue && !waits_to_read;
-            self.draining_bytes +=
+            let is_advancing = is_receiving && !is_packet_overdue && !waits_to_read && !waits_to_publish;
+            draining_bytes +=
                 unfinished as u64 * COPIES_PER_READ + if is_advancing { input_bytes } else { 0 };
         }
-        self.outbox_bytes += (sending + held) as u64;
-
-        let overdue_input_bytes = if is_packet_overdue { input_bytes } else { 0 };
-        let holding = ConnectionMemory { output_bytes, is_stalled, overdue_input_bytes };
-        self.holdings.extend(holding.may_be_shed().then_some((holder.target, outbox.tenant(), holding)));
+        if draining_bytes > 0 {
+            *self.draining_bytes.entry(outbox.tenant()).or_default() += draining_bytes;
+        }
         output_bytes + input_bytes + unfinished as u64 > 0
     }
 }
@@ -149,19 +174,23 @@ impl ShardState {
     pub(super) fn take_census(&mut self) -> ShardCensus {
         let (mut census, tick) = (ShardCensus::default(), self.tick());
         let ticks_without_credit = self.credit.withheld_since_tick.map(|since| tick.wrapping_sub(since));
-        let time = CensusTime { tick, ticks_without_credit };
+        let time = CensusTime { tick, ticks_without_credit, is_short_of_memory: self.is_short_of_memory() };
+        let plain_bytes_max = self.plain_limit();
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain_mut(|holder| {
             let Some(outbox) = self.get(holder.target) else { return false };
             let link = outbox.link.clone().filter(|link| !link.is_closing());
             outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, time));
+            if !outbox.is_listed {
+                outbox.reset_send_limits(plain_bytes_max);
+            }
             outbox.is_listed
         });
         self.holders = holders;
         let own_batches = self.outgoing.iter().chain(self.arrears.iter().flat_map(|it| &it.batches));
         let undelivered: usize = own_batches.map(|batch| batch.fan_out_bytes()).sum();
         census.promised_bytes += (undelivered + self.handle().fan_out_bytes()) as u64;
-        census.outbox_bytes -= self.spill_backlogs(census.outbox_bytes).min(census.outbox_bytes);
+        census.waiters = self.credit.waiters.counts();
         self.handle().buffered_bytes.set(census.outbox_bytes);
         census
     }
@@ -169,16 +198,27 @@ impl ShardState {
     #[cold]
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
         self.renew_credit(verdict.is_credit_withheld);
-        self.set_outboxes_full(verdict.are_outboxes_full);
         self.credit.lagging_tenants = verdict.lagging_tenants;
-        self.spilling.allowance = verdict.spill_allowance;
+        self.credit.heavy_tenants = verdict.heavy_tenants;
+        self.credit.spare_bytes = verdict.spare_credit_bytes;
+        self.credit.prefetch_bytes_max = verdict.prefetch_bytes_max;
+        self.cap_backlogs(verdict.are_outboxes_full, verdict.is_scarce);
         self.fit_receive_buffers();
         if verdict.is_scarce {
             self.pool = BufferPool::default();
         }
+        for target in verdict.read_ahead {
+            if let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) {
+                link.with_ahead(ReadAhead::extend);
+                link.wake();
+            }
+        }
+        let mut spill_bytes = verdict.spill_bytes;
         for (target, reason) in verdict.shed {
             if let CloseReason::SlowSubscriber(limit) = reason {
-                self.close_at_limit(target, limit);
+                if !self.spill(target, &mut spill_bytes) {
+                    self.close_at_limit(target, limit);
+                }
             } else if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
                 link.request_close(reason);
             }

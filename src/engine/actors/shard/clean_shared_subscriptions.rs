@@ -117,6 +117,7 @@ impl CleanSharedSubscriptions<'_> {
         let is_busy = outbox.held.is_some()
             || messages >= usize::from(outbox.window_limits(limits).in_flight_messages_max)
             || queued_bytes > limits.bytes_max / 2
+            || outbox.send_limits.cap_bytes.is_some()
             || outbox.output.pending_bytes() > plain_max / 2;
         if is_busy { Room::Later } else { Room::Now }
     }

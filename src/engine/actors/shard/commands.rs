@@ -141,6 +141,7 @@ impl ShardState {
         let (limits, unwritten_max) = (self.window_limits(), self.plain_limit() / 2);
         let tick = self.wheel.now();
         let Some(outbox) = self.get(target_of(handover)) else { return false };
+        let unwritten_max = outbox.capped(unwritten_max);
         let keyed_window = outbox.acknowledgements.as_ref().filter(|_| outbox.feed.is_some());
         let busy_ticks =
             keyed_window.and_then(|it| it.window.identifier_busy_ticks(handover.command.id.0, tick));

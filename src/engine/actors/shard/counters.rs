@@ -109,6 +109,8 @@ counters! {
     counter reads_paused,
     /// Times that a publish, read, write or backlog had to wait for memory.
     counter memory_waits,
+    /// Times that a connection thread shrank the receive buffers of its clients.
+    counter receive_buffers_shrunk,
     /// Times that a publisher of stored messages was paused until the log or the queues caught up.
     counter stored_publishes_paused,
     /// Messages put on their way to other nodes, once for each node.

@@ -4,6 +4,7 @@
 //! nothing overtakes the queue, and nothing once a turn has spent its limit, so that the flusher writes first.
 //!
 //! Small work waits only if its tenant's subscribers lag, because the catalog alone can keep a node short of memory.
+//! A little spare credit keeps one tenant's backlog from stopping the others.
 //! Each tick also serves one waiter without credit, so none waits forever.
 
 use super::link::Link;
@@ -115,7 +116,7 @@ impl ShardState {
         self.borrow_credit();
     }
 
-    /// Charges a retained message or command of `bytes`, if it may be sent now. Otherwise the connection's backlog is
+    /// Charges a message of `bytes` that can wait where it is stored, if it may be sent now. Otherwise the backlog is
     /// woken later. A connection with nothing to write or acknowledge may send one small message without credit.
     pub(super) fn spend_on_backlog(&mut self, target: LocalSlot, bytes: usize) -> bool {
         let Some(outbox) = self.get(target) else { return true };
@@ -193,16 +194,28 @@ impl ShardState {
         {
             granted += bytes;
         }
-        if share == 0 {
-            self.handle().budget.request_measurement();
+        if share > 0 {
+            return true;
         }
-        share > 0
+        self.handle().budget.request_measurement();
+        while self.credit.spare_bytes > 0
+            && let Some(bytes) = self.serve(true)
+        {
+            self.credit.spare_bytes = self.credit.spare_bytes.saturating_sub(bytes as u64);
+            granted += bytes;
+        }
+        granted > 0
     }
 
     /// Lets the next waiter continue, with or without credit. Returns the bytes charged for it.
     pub(super) fn serve_next(&mut self) -> Option<usize> {
+        self.serve(false)
+    }
+
+    fn serve(&mut self, skips_heavy_tenants: bool) -> Option<usize> {
         loop {
-            let granted = match self.credit.waiters.pop()? {
+            let skipped = skips_heavy_tenants.then_some(&*self.credit.heavy_tenants);
+            let granted = match self.credit.waiters.pop(skipped)? {
                 (CreditWaiter::Reader(target) | CreditWaiter::NewReader(target), bytes) => {
                     self.admit_reader(target).then_some(bytes)
                 }
@@ -227,7 +240,10 @@ impl ShardState {
         link.claim(work).set(CreditClaim::Granted(u32::try_from(bytes).unwrap_or(i32::MAX.cast_unsigned())));
         match work {
             ConnectionWork::Publish => link.resume(PauseReason::Memory),
-            ConnectionWork::Backlog => link.note_room(),
+            ConnectionWork::Backlog => {
+                link.note_room();
+                self.persistent_shared_subscriptions().mark_member_ready(target);
+            }
             ConnectionWork::Write => self.mark_dirty(target.index),
         }
         Some(bytes)

@@ -55,7 +55,6 @@ impl ShardState {
 
     /// Puts a QoS 0 message into the outbox of a connection of this shard, or drops it if the outbox is full.
     pub fn deliver_plain(&mut self, target: LocalSlot, head: &[u8], payload: &SharedPayload) {
-        let limit = self.plain_limit();
         let Some(outbox) = self
             .outboxes
             .get_mut(target.index as usize)
@@ -64,8 +63,10 @@ impl ShardState {
             return;
         };
         let bytes = head.len() + payload.as_ref().map_or(0, |payload| payload.len());
-        if outbox.output.pending_bytes() + bytes > limit {
-            return self.deliver_first_or_drop(target, head, payload);
+        if outbox.output.pending_bytes() + bytes > outbox.send_limits.unchecked_bytes
+            && !outbox.takes_plain(0, self.limits.plain_bytes_max)
+        {
+            return self.drop_plain(target);
         }
         if bytes > outbox.packet_bytes_max as usize {
             self.handle().counters.messages_dropped_too_large.add(1);
@@ -85,20 +86,6 @@ impl ShardState {
         self.mark_dirty(target.index);
     }
 
-    /// A client with nothing pending gets a message even while all outboxes together are full.
-    #[cold]
-    fn deliver_first_or_drop(&mut self, target: LocalSlot, head: &[u8], payload: &SharedPayload) {
-        if self.is_exempt_from_total(target) {
-            self.with_configured_limits(|shard| shard.deliver_plain(target, head, payload));
-        } else {
-            self.drop_plain(target);
-        }
-    }
-
-    fn is_exempt_from_total(&mut self, target: LocalSlot) -> bool {
-        self.are_outboxes_full && self.get(target).is_some_and(|outbox| outbox.bytes() == 0)
-    }
-
     /// Counts and reports a QoS 0 message that does not fit into a connection's outbox.
     #[cold]
     pub(super) fn drop_plain(&mut self, target: LocalSlot) {
@@ -111,12 +98,12 @@ impl ShardState {
 
     /// As [`Self::deliver_plain`] for each packet of a burst, but with one copy where no limit is near.
     pub fn deliver_burst(&mut self, target: LocalSlot, burst: Burst<'_>) {
-        let (limit, bytes) = (self.plain_limit(), burst.bytes.len());
+        let bytes = burst.bytes.len();
         let takes_all = |outbox: &&mut Outbox| {
             outbox.generation == target.generation
                 && outbox.link.is_some()
                 && outbox.held.is_none()
-                && outbox.output.pending_bytes() + bytes <= limit
+                && outbox.output.pending_bytes() + bytes <= outbox.send_limits.unchecked_bytes
                 && bytes <= outbox.packet_bytes_max as usize
         };
         let Some(outbox) = self.outboxes.get_mut(target.index as usize).filter(takes_all) else {
@@ -144,6 +131,9 @@ impl ShardState {
         if outbox.held.is_some() {
             return self.hold_acknowledged(target, frame);
         }
+        if outbox.is_queue_above_cap() {
+            return self.make_room_or_close(target, frame);
+        }
         match outbox.acknowledgements().window.offer(|| frame.queued(tick), bytes, tick, &limits) {
             Offer::Send(packet_identifier) => {
                 self.bytes += bytes;
@@ -160,8 +150,6 @@ impl ShardState {
     pub(super) fn make_room_or_close(&mut self, target: LocalSlot, frame: &AcknowledgedFrame) {
         if self.drop_expired(target) {
             self.deliver_acknowledged(target, frame);
-        } else if self.is_exempt_from_total(target) {
-            self.with_configured_limits(|shard| shard.deliver_acknowledged(target, frame));
         } else {
             self.close_slow(target);
         }
@@ -174,7 +162,9 @@ impl ShardState {
         let Some(outbox) = self.get(target) else { return false };
         let Some(state) = &outbox.acknowledgements else { return bytes <= limits.bytes_max / 2 };
         let messages = state.window.in_flight_messages() + state.window.waiting_messages();
-        messages < limits.messages_max.div_ceil(2) && state.window.bytes() + bytes <= limits.bytes_max / 2
+        messages < limits.messages_max.div_ceil(2)
+            && state.window.bytes() + bytes <= limits.bytes_max / 2
+            && !outbox.is_queue_above_cap()
     }
 
     /// Whether `messages` stored messages with `bytes` in all fit at once, whatever their QoS.
@@ -183,36 +173,32 @@ impl ShardState {
         let Some(outbox) = self.get(target) else { return false };
         let (queued, queued_bytes) = outbox.queued();
         queued + messages <= limits.messages_max.div_ceil(2)
-            && queued_bytes + bytes <= limits.bytes_max / 2
-            && outbox.output.pending_bytes() + bytes <= plain_max
+            && queued_bytes + bytes <= outbox.capped(limits.bytes_max / 2)
+            && outbox.output.pending_bytes() + bytes <= outbox.capped(plain_max)
     }
 
     /// Whether a retained message of `bytes` can be sent. A QoS 1 or 2 message must fit into the in-flight window,
     /// because newer QoS 0 messages would overtake it in the queue.
     pub fn room_for_retained(&mut self, target: LocalSlot, qos: QoS, bytes: usize) -> Room {
-        let (limits, plain_max) = (self.window_limits(), self.plain_limit());
-        if qos != QoS::AtMostOnce && bytes > self.configured.window.bytes_max / 2 {
+        let limits = self.window_limits();
+        if qos != QoS::AtMostOnce && bytes > limits.bytes_max / 2 {
             // Live messages would wait behind it until the client has acknowledged everything.
             return Room::Never;
         }
-        let are_outboxes_full = self.are_outboxes_full;
         let Some(outbox) = self.get(target) else { return Room::Never };
         let limits = outbox.window_limits(limits);
         let unwritten = outbox.output.pending_bytes();
         let window = outbox.acknowledgements.as_ref().map(|state| &state.window);
         let (in_flight, queued) =
             window.map_or((0, 0), |window| (window.in_flight_messages(), window.bytes()));
-        let (is_free, fits) = if qos == QoS::AtMostOnce {
-            (unwritten == 0, unwritten + bytes <= plain_max)
-        } else {
-            let in_flight_max = limits.messages_max.div_ceil(2).min(limits.in_flight_messages_max.into());
-            let has_identifier = in_flight < in_flight_max;
-            (unwritten == 0 && in_flight == 0, has_identifier && queued + bytes <= limits.bytes_max / 2)
-        };
-        let has_room = fits && unwritten < RETAINED_BYTES_MAX || is_free && are_outboxes_full;
-        match has_room {
+        let in_flight_max = limits.messages_max.div_ceil(2).min(limits.in_flight_messages_max.into());
+        let fits = qos == QoS::AtMostOnce
+            || in_flight < in_flight_max
+                && queued + bytes <= limits.bytes_max / 2
+                && queued <= outbox.capped(usize::MAX);
+        match fits && unwritten < RETAINED_BYTES_MAX {
             true if self.spend_on_backlog(target, bytes) => Room::Now,
-            false if is_free => Room::Never,
+            false if unwritten == 0 && in_flight == 0 => Room::Never,
             _ => Room::Later,
         }
     }
@@ -220,11 +206,11 @@ impl ShardState {
     /// Closes a connection whose outbox or queue is full.
     #[cold]
     pub(super) fn close_slow(&mut self, target: LocalSlot) {
-        let (configured, are_outboxes_full) = (self.configured.window, self.are_outboxes_full);
+        let limits = self.window_limits();
         let Some(outbox) = self.get(target) else { return };
         let limit = match outbox.queued() {
-            (messages, _) if messages >= configured.messages_max => BacklogLimit::QueueMessages,
-            _ if are_outboxes_full => BacklogLimit::OutboxesBytes,
+            (messages, _) if messages >= limits.messages_max => BacklogLimit::QueueMessages,
+            _ if outbox.is_queue_above_cap() => BacklogLimit::OutboxesBytes,
             _ => BacklogLimit::QueueBytes,
         };
         self.close_at_limit(target, limit);

@@ -1,6 +1,6 @@
 //! The connections of a shard that hold memory, and what a [census](super::census) reports about them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::actors::address::slot::LocalSlot;
@@ -33,14 +33,25 @@ impl Holder {
 pub(super) struct ProgressWatch {
     pub value: Option<u64>,
     changed_tick: u32,
+    /// The later of the last change and the last excuse.
+    excused_tick: u32,
 }
 
 impl ProgressWatch {
     /// Notes the current value, and returns for how many ticks it has not changed. An excuse restarts that time.
     pub(super) fn check_unchanged_ticks(&mut self, value: u64, is_excused: bool, tick: u32) -> u32 {
-        if self.value.replace(value) != Some(value) || is_excused {
+        let has_changed = self.value.replace(value) != Some(value);
+        if has_changed {
             self.changed_tick = tick;
         }
+        if has_changed || is_excused {
+            self.excused_tick = tick;
+        }
+        tick.wrapping_sub(self.excused_tick)
+    }
+
+    /// For how many ticks the value has not changed, with or without an excuse.
+    pub(super) fn idle_ticks(&self, tick: u32) -> u32 {
         tick.wrapping_sub(self.changed_tick)
     }
 }
@@ -50,8 +61,12 @@ impl ProgressWatch {
 pub struct ShardCensus {
     /// The bytes that are unwritten or unacknowledged.
     pub outbox_bytes: u64,
+    /// The part of those that the sockets would not hold.
+    pub excess_bytes: u64,
     /// The bytes that are about to be freed without further credit, in the process and in the kernel.
-    pub draining_bytes: u64,
+    pub draining_bytes: HashMap<TenantKey, u64>,
+    /// How many pieces of each tenant's work wait for credit.
+    pub waiters: HashMap<TenantKey, u64>,
     /// What the messages in the inbox will cost when they reach their subscribers, and the rest of admitted packets.
     pub promised_bytes: u64,
     /// The connections that could be shed.
@@ -69,21 +84,6 @@ pub(super) struct ReceiveBuffers {
     pub seen_proposals: u64,
 }
 
-/// When and how much a shard may [spill](super::spilling).
-#[derive(Debug, Clone, Copy, Default)]
-pub struct SpillAllowance {
-    /// Backlogs are spilled only while the node's outboxes hold more than this.
-    pub above_bytes: u64,
-    pub sockets_max: usize,
-}
-
-/// The connections of a shard that [spill](super::spilling) their backlogs.
-#[derive(Debug, Default)]
-pub(super) struct SpillingSockets {
-    pub allowance: SpillAllowance,
-    pub sockets: BTreeSet<LocalSlot>,
-}
-
 /// What a shard must do after a measurement.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryVerdict {
@@ -91,11 +91,19 @@ pub struct MemoryVerdict {
     pub is_credit_withheld: bool,
     /// Whether all outboxes together exceed `limits.outboxes_bytes_max`.
     pub are_outboxes_full: bool,
-    pub spill_allowance: SpillAllowance,
+    /// How much of the backlogs in `shed` may move into the kernel instead.
+    pub spill_bytes: u64,
+    /// This shard's part of [`crate::domain::memory::MemoryUse::prefetch_bytes_max`].
+    pub prefetch_bytes_max: Option<u64>,
+    /// This shard's part of the credit for all but the `heavy_tenants`.
+    pub spare_credit_bytes: u64,
+    pub heavy_tenants: Arc<HashSet<TenantKey>>,
     /// Whether to free the pooled buffers.
     pub is_scarce: bool,
     /// See [`crate::domain::shedding::lagging_tenants`].
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
+    /// See [`crate::domain::shedding::connections_to_read_ahead`].
+    pub read_ahead: Vec<LocalSlot>,
     /// The connections to close.
     pub shed: Vec<(LocalSlot, CloseReason)>,
 }

@@ -67,8 +67,8 @@ impl ShardState {
         let (messages, queued_bytes) = outbox.queued();
         let is_near = |used: usize, max: usize| used > max - max / 4;
         is_near(messages + 1, limits.messages_max)
-            || is_near(queued_bytes + acknowledged, limits.bytes_max)
-            || is_near(outbox.output.pending_bytes() + held.plain_bytes + plain, plain_max)
+            || is_near(queued_bytes + acknowledged, outbox.capped(limits.bytes_max))
+            || is_near(outbox.output.pending_bytes() + held.plain_bytes + plain, outbox.capped(plain_max))
     }
 
     /// Whether messages wait for room in the window: one with QoS 0 would overtake them.
@@ -95,10 +95,10 @@ impl ShardState {
         let limit = self.plain_limit();
         let bytes = PLAIN_OVERHEAD_BYTES + head.len() + payload.as_ref().map_or(0, |payload| payload.len());
         let Some(outbox) = self.get(target) else { return };
-        let Some(held) = &mut outbox.held else { return };
-        if outbox.output.pending_bytes() + held.plain_bytes + bytes > limit {
+        if !outbox.takes_plain(outbox.held.as_ref().map_or(0, |held| held.plain_bytes), limit) {
             return self.drop_plain(target);
         }
+        let Some(held) = &mut outbox.held else { return };
         held.messages.push(HeldMessage::Plain(Arc::from(head), payload.clone()));
         held.plain_bytes += bytes;
         self.note_held(target, bytes);

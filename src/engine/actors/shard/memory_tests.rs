@@ -1,5 +1,6 @@
 //! Tests how shards spend the memory budget, and whom they shed.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -43,6 +44,9 @@ const PACKET_BYTES: usize = HEADER.len() + 128 * 1024;
 pub(super) struct SmallNode {
     pub shard: ShardState,
     pub outboxes_bytes_max: u64,
+    pub spill_bytes: u64,
+    /// The work that waited at the last measurement.
+    pub waiters: HashMap<TenantKey, u64>,
     storage: StorageWork,
     peers: Vec<tokio::io::DuplexStream>,
 }
@@ -62,7 +66,14 @@ fn count_closed(clients: &[TestClient], reason: &CloseReason) -> usize {
 impl SmallNode {
     pub fn new() -> Self {
         let shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(1 << 20));
-        Self { shard, outboxes_bytes_max: 1 << 30, storage: StorageWork::default(), peers: Vec::new() }
+        Self {
+            shard,
+            outboxes_bytes_max: 1 << 30,
+            spill_bytes: 0,
+            waiters: HashMap::new(),
+            storage: StorageWork::default(),
+            peers: Vec::new(),
+        }
     }
 
     /// Takes a census, renews the budget, and lets the shard use it.
@@ -70,7 +81,8 @@ impl SmallNode {
         let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
         let shards = self.shard.shards().clone();
         let (census, _) = tokio::join!(biased; NodeCensus::take(&shards), async { self.turn() });
-        census.renew_budget(&shards, memory, self.storage, self.outboxes_bytes_max);
+        self.waiters =
+            census.renew_budget(&shards, memory, self.storage, self.outboxes_bytes_max, || self.spill_bytes);
         self.turn();
     }
 
@@ -87,7 +99,7 @@ impl SmallNode {
         self.shard.charge(100_000_000);
     }
 
-    fn clients(&mut self, count: usize) -> Vec<TestClient> {
+    pub fn clients(&mut self, count: usize) -> Vec<TestClient> {
         let mut connect = || {
             let (near, far) = tokio::io::duplex(64);
             self.peers.push(far);
@@ -245,7 +257,7 @@ async fn a_slow_subscriber_is_shed_only_if_its_backlog_does_not_shrink_without_c
             peer.read_exact(&mut [0; 64]).await.unwrap();
             node.shard.mark_dirty(target.index);
         }
-        node.measure(80).await;
+        node.measure(86).await;
         node.pass_ticks(1);
     }
     let closed = subscribers.iter().map(|(_, link)| link.take_close()).collect::<Vec<_>>();
@@ -339,7 +351,7 @@ fn new_readers_give_way_to_started_ones_but_do_not_starve() {
     let (mut queue, target) = (CreditQueue::default(), LocalSlot { index: 0, generation: 0 });
     (0..2).for_each(|_| queue.push(TenantKey::default(), CreditWaiter::NewReader(target), 0));
     (0..20).for_each(|_| queue.push(TenantKey::default(), CreditWaiter::Reader(target), 0));
-    let served = std::iter::from_fn(|| queue.pop()).enumerate();
+    let served = std::iter::from_fn(|| queue.pop(None)).enumerate();
     let new = served.filter(|(_, (waiter, _))| matches!(waiter, CreditWaiter::NewReader(_)));
     assert_eq!(new.map(|(position, _)| position).collect::<Vec<_>>(), [15, 21]);
 }
@@ -368,9 +380,9 @@ async fn only_overdue_clients_are_shed_while_memory_is_low() {
     node.measure(80).await;
     assert_eq!(count_closed(&subscribers, &shed), 0);
     node.pass_ticks(BACKLOG_TICKS_MAX);
-    node.measure(74).await;
-    assert_eq!(count_closed(&subscribers, &shed), 0);
     node.measure(80).await;
+    assert_eq!(count_closed(&subscribers, &shed), 0);
+    node.measure(88).await;
     assert_eq!(count_closed(&subscribers, &shed), 3);
     subscribers.iter().for_each(|(target, _)| node.shard.remove(node.shard.slot(*target)));
 

@@ -23,7 +23,7 @@
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
 //! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
 //! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
-//! - [`receive_buffers`] and [`spilling`] size the kernel's buffers.
+//! - [`receive_buffers`] and [`send_limits`] account for the kernel's buffers.
 //! - [`taps`] traces the packets of selected connections.
 //!
 //! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
@@ -68,9 +68,9 @@ mod resumption;
 mod revocation_scan;
 mod sample;
 mod sampler;
+mod send_limits;
 pub mod sent_wills;
 mod session_feeds;
-mod spilling;
 pub mod state;
 mod taps;
 mod transfer;
@@ -125,6 +125,8 @@ pub fn shards(count: u16) -> Shards {
     (0..count).map(|_| Arc::new(ShardHandle::new(&budget))).collect()
 }
 
+#[cfg(test)]
+mod fairness_tests;
 #[cfg(test)]
 mod memory_tests;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The outbox of one connection: bytes to write, messages that the client has to acknowledge, and PUBACKs that wait.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -207,6 +208,8 @@ pub struct ConnectionFeed {
     pub request: Option<PendingRequest>,
     /// Set while the next page waits for credit.
     pub awaits_credit: bool,
+    /// Whether the last unanswered or dropped request could do without credit if its first message is small.
+    pub may_trim_page: bool,
     /// Whether the first fetch is still lazy.
     pub is_lazy: bool,
     /// Shared by a lazy fetch and the eager one that replaces it, so that only one of them delivers the first page.
@@ -242,6 +245,20 @@ pub struct Deadlines {
     pub read_tick_at_redelivery: Option<u32>,
 }
 
+/// How the [limits of an outbox](super::send_limits) differ from the configured ones.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SendLimits {
+    /// Up to this many unwritten bytes, a QoS 0 message fits without a look at the other fields.
+    pub(super) unchecked_bytes: usize,
+    /// Set while all outboxes together are full, if this one has a backlog: above this, it takes no more messages.
+    pub(super) cap_bytes: Option<NonZeroU32>,
+    /// The size of the kernel's send buffer, and the low bits of the count of written bytes when that was asked.
+    pub(super) socket_bytes: u32,
+    pub(super) asked_at_bytes: u32,
+    /// Since when the kernel may take the backlog.
+    pub(super) spilled_tick: Option<u32>,
+}
+
 /// One connection's outbox.
 pub struct Outbox {
     /// Incremented each time this position in the slab is reused.
@@ -259,6 +276,7 @@ pub struct Outbox {
     pub wants_problem_information: bool,
     /// Bytes to write.
     pub output: OutputBuffer,
+    pub(super) send_limits: SendLimits,
     /// Whether the outbox is in the shard's list of connections to flush.
     pub dirty: bool,
     /// Whether the next census visits the outbox.
@@ -289,6 +307,7 @@ impl Outbox {
             packet_bytes_max: u32::MAX,
             wants_problem_information: true,
             output: OutputBuffer::default(),
+            send_limits: SendLimits::default(),
             dirty: false,
             is_listed: false,
             acknowledgements: None,

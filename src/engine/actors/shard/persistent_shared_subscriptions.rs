@@ -2,6 +2,9 @@
 //!
 //! The shard is one consumer of each shared subscription that has a member here. It requests as many messages as those
 //! members have room for, distributes the messages round-robin, and returns the ones that no member accepts.
+//!
+//! A backlog can wait on the disk, so while memory is scarce, each member holds only its share of a small total, or one
+//! message. A large message also needs credit.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -12,10 +15,12 @@ use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
 use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
 use super::outbox::{Outbox, TakenFrom, TakenMessage};
 use super::state::ShardState;
+use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};
 use crate::domain::catalog::MailboxStep;
+use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::domain::pattern::ClientIdValue;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::ledger::DropReason;
@@ -87,19 +92,34 @@ impl PersistentSharedSubscriptions<'_> {
         }
     }
 
-    /// Accepts a page. A page that cannot be decoded counts as lost, so the leader assigns its messages again.
+    /// Accepts a page. A page that cannot be decoded counts as lost, so the leader assigns its messages again. All
+    /// partitions can answer at once, so without credit, a consumer that has enough messages refuses further ones.
     pub(super) fn take_page(mut self, TakenPage { group, request, page }: TakenPage) {
         let (name, partition, sequence) = request;
-        self.shard.charge(page.as_ref().map_or(0, QueuePage::weight));
+        let weight = page.as_ref().map_or(0, QueuePage::weight);
+        let is_unpaid = weight > 0 && self.shard.is_short_of_memory();
+        let share = self.prefetch_share(self.shard.groups.consumers.len());
+        self.shard.charge(weight);
         let tick = self.shard.wheel.now();
         self.with_consumer(group, |consumer| {
             if consumer.feed.peek().is_none() {
                 consumer.waits_since_tick = tick;
             }
-            if consumer.feed.consumer_id() == name {
+            if consumer.feed.consumer_id() != name {
+                return;
+            }
+            if is_unpaid && consumer.feed.waiting_bytes() >= share {
+                consumer.feed.refuse(partition, sequence);
+            } else {
                 consumer.feed.take(partition, sequence, page.unwrap_or_default());
             }
         });
+    }
+
+    /// What each of `count` members or consumers may load.
+    fn prefetch_share(&self, count: usize) -> usize {
+        let Some(bytes) = self.shard.credit.prefetch_bytes_max else { return usize::MAX };
+        (usize::try_from(bytes).unwrap_or(usize::MAX) / count.max(1)).max(SMALL_WORK_BYTES)
     }
 
     /// Handles a PUBACK, which may be for a shared subscription's queued message or for a device command.
@@ -218,17 +238,22 @@ impl PersistentSharedSubscriptions<'_> {
     }
 
     /// The number of messages that a member can accept now; `None` if the member has disconnected.
-    fn room_for_taken(&mut self, target: LocalSlot) -> Option<usize> {
+    pub(super) fn room_for_taken(&mut self, target: LocalSlot) -> Option<usize> {
         let limits = self.shard.window_limits();
         let unwritten_max = self.shard.queued_delivery_limit();
+        let share = match self.shard.is_short_of_memory() {
+            true => SMALL_WORK_BYTES,
+            false => self.prefetch_share(self.shard.groups.memberships.len()),
+        };
         let outbox = self.shard.get(target)?;
-        let (messages, bytes) = outbox.queued();
+        let ((messages, bytes), unwritten) = (outbox.queued(), outbox.output.pending_bytes());
         // The session's own queue goes first, because no other client can receive its messages.
         let is_busy = !outbox.is_live()
             || outbox.held.is_some()
             || outbox.feed.as_ref().is_some_and(|fed| fed.feed.has_waiting())
-            || outbox.output.pending_bytes() >= unwritten_max
-            || bytes > limits.bytes_max / 2;
+            || outbox.link.as_ref().is_some_and(|link| link.is_waiting_for(ConnectionWork::Backlog))
+            || unwritten >= outbox.capped(unwritten_max.min(share))
+            || bytes > outbox.capped((limits.bytes_max / 2).min(share));
         let in_flight_max = usize::from(outbox.window_limits(limits).in_flight_messages_max);
         let room = in_flight_max.min(limits.messages_max).min(IN_FLIGHT_MAX).saturating_sub(messages);
         Some(if is_busy { 0 } else { room })
@@ -252,7 +277,10 @@ impl PersistentSharedSubscriptions<'_> {
             let member = consumer.members[consumer.turn % consumer.members.len()];
             consumer.turn = consumer.turn % consumer.members.len() + 1;
             passed += 1;
-            if !self.has_room(&member) {
+            let bytes = message.bytes();
+            if !self.has_room(&member)
+                || bytes > SMALL_WORK_BYTES && !self.shard.spend_on_backlog(member.slot.into(), bytes)
+            {
                 continue;
             }
             let sent = self.send_one(id, consumer, &member, message);

@@ -1,13 +1,15 @@
 //! Shrinks the kernel's receive buffers while unread data threatens the memory limit.
 //!
 //! Not reading a client stops it only once its receive buffer is full, and the container pays for that buffer. So all
-//! buffers shrink, including those of clients that have not begun to send. Linux never grows a buffer again once its
-//! size has been set, so a shard first checks that the cause is unread data and not a broadcast.
+//! buffers shrink, including those of clients that have not begun to send. That slows every upload, so a shard
+//! first checks that the cause is unread data and not a broadcast.
 
 use super::link::Link;
 use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::budget::ReceiveLimit;
+
+const LOG_TARGET: &str = "rookery::actors::shard::receive_buffers";
 
 /// The sockets that one step resizes, with up to three system calls each.
 const SOCKETS_PER_STEP: usize = 1024;
@@ -73,6 +75,13 @@ impl ShardState {
     }
 
     fn set_receive_limit(&mut self, limit: Option<ReceiveLimit>) {
+        let thread = self.number;
+        if let Some(ReceiveLimit { buffer_bytes_max: bytes, .. }) = limit {
+            self.handle().counters.receive_buffers_shrunk.add(1);
+            tracing::info!(target: LOG_TARGET, thread, bytes, "much data is unread; shrinking the receive buffers");
+        } else {
+            tracing::info!(target: LOG_TARGET, thread, "restoring the receive buffers");
+        }
         self.receiving.limit = limit;
         self.receiving.calm_ticks = 0;
         self.receiving.next_slot = Some(0);

@@ -41,6 +41,9 @@ const CANCELLATIONS_MAX: Threshold = Threshold::new(8192, 16);
 /// How long credit is kept for a dropped page. Its queue may have been emptied since, or its partition may hang.
 const PAGE_PROMISE_LIFETIME: Duration = Duration::from_secs(5);
 
+/// Without credit, a page of small messages is trimmed to this weight.
+const TRIMMED_PAGE_BYTES: usize = SMALL_WORK_BYTES / 2;
+
 const NANOSECONDS_PER_US: u64 = 1000;
 
 /// Delivers the queues of persistent sessions to the connections of a shard.
@@ -70,6 +73,7 @@ impl SessionFeeds<'_> {
             epoch,
             request: None,
             awaits_credit: false,
+            may_trim_page: false,
             is_lazy,
             has_first_page: is_lazy.then(Arc::default),
             urgency,
@@ -132,6 +136,7 @@ impl SessionFeeds<'_> {
 
     /// Requests the next page, unless messages are still waiting or a request is outstanding. A request can wait for
     /// days, so the page is charged when it arrives. A large page without credit is dropped, and requested again.
+    /// Meanwhile a client that keeps up gets its small messages a few at a time.
     fn fetch_with(&mut self, target: LocalSlot, promise: Option<MemoryPromise>) {
         let is_memory_low = promise.is_some() || self.shard.is_short_of_memory();
         let outbox = self
@@ -139,15 +144,21 @@ impl SessionFeeds<'_> {
             .outboxes
             .get_mut(target.index as usize)
             .filter(|it| it.generation == target.generation);
-        let fed = outbox.and_then(|outbox| outbox.feed.as_mut());
-        let Some(fed) = fed.filter(|fed| fed.request.is_none() && !fed.awaits_credit) else {
+        let Some(outbox) = outbox else { return };
+        let allows_small_pages =
+            is_memory_low && !self.shard.credit.lagging_tenants.contains(&outbox.tenant());
+        let Some(fed) = outbox.feed.as_mut().filter(|fed| fed.request.is_none()) else { return };
+        let may_trim = allows_small_pages && fed.feed.is_light();
+        // If trimming has not saved the dropped page, its first message is large.
+        if fed.awaits_credit && (!may_trim || fed.may_trim_page) {
             return;
-        };
+        }
         let (Some((from, bytes_max)), Some(queues)) =
             (fed.feed.wanted(is_memory_low), &self.shard.queueing.queues)
         else {
             return;
         };
+        fed.may_trim_page = may_trim;
         let kind = if fed.is_lazy { FetchKind::Lazy } else { FetchKind::Eager };
         let fetch = Fetch { queue: fed.address.queue, connection: fed.connection, from, bytes_max, kind };
         let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
@@ -158,28 +169,37 @@ impl SessionFeeds<'_> {
             if has_first_page.is_some_and(|it| it.swap(true, Ordering::Relaxed)) {
                 return;
             }
-            let Some(page) = page else {
+            let Some(mut page) = page else {
                 return handle.control(Control::Close(target, CloseReason::Internal));
             };
             let (bytes, promise) = (page.weight(), promise.and_then(ExpiringPromise::redeem));
             if promise.is_none() && bytes > exempt_bytes && handle.budget.credit() == 0 {
-                return handle.control(Control::PageDropped(target, bytes));
+                // The messages of a page from another node share one buffer, which trimming does not free.
+                if !(may_trim && page.bytes() <= 2 * SMALL_WORK_BYTES && page.trim(TRIMMED_PAGE_BYTES)) {
+                    return handle.control(Control::PageDropped(target, bytes));
+                }
+                handle.budget.charge(page.weight());
+            } else {
+                handle.budget.charge(bytes);
             }
-            handle.budget.charge(bytes);
             handle.control(Control::Fed(target, page));
         }));
     }
 
     /// Waits for the credit to fetch a dropped page of `bytes` again.
     #[cold]
-    pub(super) fn await_credit(self, target: LocalSlot, bytes: usize) {
+    pub(super) fn await_credit(mut self, target: LocalSlot, bytes: usize) {
         let Some(fed) = self.shard.get(target).and_then(|outbox| outbox.feed.as_mut()) else { return };
         // The leader has attached the connection, and the queue has a backlog.
         (fed.is_lazy, fed.has_first_page, fed.request) = (false, None, None);
-        (fed.probe, fed.delivered_through, fed.awaits_credit) = (None, None, true);
-        let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
-        let tenant = self.shard.tenant_of(target);
-        self.shard.promise_later(tenant, bytes, move |it| handle.control(Control::FetchAgain(target, it)));
+        (fed.probe, fed.delivered_through) = (None, None);
+        if !std::mem::replace(&mut fed.awaits_credit, true) {
+            let handle = Arc::clone(&self.shard.shards[usize::from(self.shard.number)]);
+            let tenant = self.shard.tenant_of(target);
+            self.shard
+                .promise_later(tenant, bytes, move |it| handle.control(Control::FetchAgain(target, it)));
+        }
+        self.fetch(target);
     }
 
     #[cold]
@@ -195,6 +215,7 @@ impl SessionFeeds<'_> {
         let Some(outbox) = self.shard.get(target) else { return };
         let (Some(fed), Some(link)) = (&mut outbox.feed, &outbox.link) else { return };
         (fed.is_lazy, fed.has_first_page, fed.request) = (false, None, None);
+        fed.may_trim_page = false;
         if !page.messages.is_empty() {
             (fed.probe, fed.delivered_through) = (None, None);
         }
@@ -218,12 +239,12 @@ impl SessionFeeds<'_> {
     /// # Errors
     /// [`BacklogState::Waits`] until the client has room again; [`BacklogState::Over`] until the next page arrives.
     pub fn next_message(mut self, target: LocalSlot) -> Result<NextMessage, BacklogState> {
-        let limits = self.shard.configured.window;
+        let limits = self.shard.window_limits();
         let unwritten_max = self.shard.queued_delivery_limit();
         loop {
             let outbox = self.shard.get(target).ok_or(BacklogState::Over)?;
             let in_flight_max = usize::from(limits.in_flight_messages_max.min(outbox.receive_maximum));
-            let has_room = outbox.output.pending_bytes() < unwritten_max;
+            let has_room = outbox.output.pending_bytes() < outbox.capped(unwritten_max);
             let has_unwritten = !outbox.output.is_empty();
             let in_flight_max = if has_room { in_flight_max.saturating_sub(outbox.queued().0) } else { 0 };
             let step = self.with_feed(target, |feed| feed.step(in_flight_max).ok_or(feed.has_waiting()));
@@ -306,6 +327,10 @@ impl SessionFeeds<'_> {
             self.send_release(target, packet_identifier);
         }
         self.shard.persistent_shared_subscriptions().mark_member_ready(target);
+        if self.shard.get(target).and_then(|outbox| outbox.feed.as_ref()).is_some_and(|fed| fed.awaits_credit)
+        {
+            self.fetch(target);
+        }
         Ok(())
     }
 

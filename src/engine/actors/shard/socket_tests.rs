@@ -13,6 +13,7 @@ use super::census::BACKLOG_TICKS_MAX;
 use super::link::Link;
 use super::memory_tests::{SmallNode, TestClient};
 use super::receive_buffers::CALM_TICKS;
+use super::send_limits::SPILL_TICKS;
 use crate::budget::ReceiveLimit;
 use crate::domain::memory::MemoryUse;
 
@@ -20,6 +21,7 @@ use crate::domain::memory::MemoryUse;
 struct KernelSocket {
     unread_bytes: Cell<u64>,
     receive_bytes_max: Cell<Option<u32>>,
+    send_buffer_bytes: Cell<usize>,
     is_spilling: Cell<bool>,
 }
 
@@ -50,6 +52,10 @@ impl Transport for BlockedTransport {
     fn set_unsent_limited(&mut self, is_limited: bool) -> bool {
         self.0.is_spilling.set(!is_limited);
         true
+    }
+
+    fn send_buffer_bytes(&mut self) -> usize {
+        self.0.send_buffer_bytes.get()
     }
 
     fn unread_bytes(&mut self) -> u64 {
@@ -96,6 +102,7 @@ async fn all_receive_buffers_shrink_while_much_data_is_unread() {
     report_buffers(&mut node, 13_000_000, 3000);
     sockets.extend(connect(&mut node, 1).1);
     assert_eq!(count_limited(&sockets, 16_384), 3001);
+    assert_eq!(node.shard.handle().counters.receive_buffers_shrunk.get(), 1);
 
     (0..2 * CALM_TICKS).for_each(|_| node.shard.tick_receive_buffers());
     assert_eq!(count_limited(&sockets, 16_384), 3001);
@@ -139,16 +146,61 @@ async fn the_rest_of_an_admitted_packet_is_reserved_while_its_client_sends() {
     }
 }
 
-#[tokio::test]
-async fn backlogs_spill_only_near_the_total_limit_and_into_free_memory() {
-    let mut node = SmallNode::new();
-    let (clients, sockets) = connect(&mut node, 10);
-    clients.chunks(1).for_each(|client| node.broadcast(client, 1_000_000));
+/// Sends QoS 0 messages of 1,000 bytes, and returns how many of them each client has pending.
+fn feed(node: &mut SmallNode, clients: &[TestClient], count: usize) -> Vec<usize> {
+    for (target, _) in clients {
+        (0..count).for_each(|_| node.shard.deliver_plain(*target, &[0x30; 1000], &None));
+    }
     node.turn();
-    for (bytes_max, used_percent, spilling) in [(1 << 30, 10, 0), (8 << 20, 10, 6), (8 << 20, 65, 0)] {
-        node.outboxes_bytes_max = bytes_max;
-        node.measure(used_percent).await;
-        node.measure(used_percent).await;
-        assert_eq!(sockets.iter().filter(|socket| socket.is_spilling.get()).count(), spilling);
+    clients.iter().map(|(target, _)| node.shard.get(*target).unwrap().bytes() / 1000).collect()
+}
+
+/// Every outbox held 4 MiB more than configured, although the socket of a small device takes only 100 kB.
+#[tokio::test]
+async fn an_outbox_holds_its_limit_plus_what_its_own_socket_would_take() {
+    let mut node = SmallNode::new();
+    node.shard.limits.plain_bytes_max = 128_000;
+    let (clients, sockets) = connect(&mut node, 3);
+    sockets.iter().zip([87_000, 2_500_000, 64 << 20]).for_each(|(it, bytes)| it.send_buffer_bytes.set(bytes));
+    assert_eq!(feed(&mut node, &clients, 5000), [216, 2629, 4323]);
+}
+
+/// While the total was exceeded, even a subscriber without a backlog lost every burst above 64 KiB.
+#[tokio::test]
+async fn the_total_limit_stops_only_the_backlogs_that_exceed_their_sockets() {
+    let mut node = SmallNode::new();
+    node.outboxes_bytes_max = 1_000_000;
+    let (clients, sockets) = connect(&mut node, 3);
+    sockets.iter().zip([100_000, 2_000_000, 100_000]).for_each(|(it, bytes)| it.send_buffer_bytes.set(bytes));
+    feed(&mut node, &clients[..2], 800);
+    node.measure(10).await;
+    assert_eq!(feed(&mut node, &clients[..2], 700), [1500, 1500], "the sockets would hold most of it");
+    node.measure(10).await;
+    assert_eq!(feed(&mut node, &clients, 300), [1500, 1800, 300]);
+    node.measure(65).await;
+    assert_eq!(feed(&mut node, &clients, 100), [1500, 1800, 300], "memory is scarce");
+    node.outboxes_bytes_max = 1 << 30;
+    node.measure(65).await;
+    assert_eq!(feed(&mut node, &clients, 100), [1600, 1900, 400]);
+    assert!(clients.iter().all(|(_, link)| !link.is_closing()));
+}
+
+/// Paused backends were closed for backlogs that their sockets could hold outside a configured limit.
+#[tokio::test]
+async fn a_backlog_moves_into_the_kernel_instead_of_being_shed_if_there_is_room() {
+    for (spill_bytes, spilling) in [(0, 0), (5_000_000, 2), (50_000_000, 4)] {
+        let mut node = SmallNode::new();
+        node.spill_bytes = spill_bytes;
+        let (clients, sockets) = connect(&mut node, 5);
+        sockets[1..].iter().for_each(|socket| socket.send_buffer_bytes.set(2_400_000));
+        feed(&mut node, &clients, 2000);
+        node.measure(88).await;
+        node.pass_ticks(BACKLOG_TICKS_MAX);
+        node.measure(88).await;
+        let open = || clients.iter().filter(|(_, link)| !link.is_closing()).count();
+        assert_eq!((sockets.iter().filter(|it| it.is_spilling.get()).count(), open()), (spilling, spilling));
+        node.pass_ticks(SPILL_TICKS);
+        node.measure(88).await;
+        assert_eq!(open(), 0, "these sockets have taken nothing");
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
-use super::holders::{Holder, ReceiveBuffers, SpillingSockets};
+use super::holders::{Holder, ReceiveBuffers};
 use super::inbox::{InboxContents, ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
@@ -23,8 +23,7 @@ use crate::actors::message::route_cache::RouteCache;
 use crate::clock;
 use crate::domain::catalog::RevocationTable;
 use crate::domain::device_command::Handover;
-use crate::domain::memory::CONNECTION_BYTES;
-use crate::domain::shedding::SMALL_BACKLOG_BYTES;
+use crate::domain::memory::{CONNECTION_BYTES, SOCKET_BUFFER_BYTES};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::window::WindowLimits;
 use crate::store::Lease;
@@ -32,7 +31,7 @@ use crate::store::Lease;
 /// The limits of outboxes (configuration `limits.*`).
 #[derive(Debug, Clone, Copy)]
 pub struct OutboxLimits {
-    /// Unwritten bytes above which QoS 0 messages for the connection are dropped.
+    /// Unwritten bytes above which QoS 0 messages for the connection are dropped, beyond what its socket would take.
     pub plain_bytes_max: usize,
     /// The in-flight window and the queue behind it; a session that exceeds it is closed.
     pub window: WindowLimits,
@@ -79,16 +78,11 @@ pub struct ShardState {
     pub(super) lease: Option<Lease>,
     /// Whether the lease had expired at the last check.
     pub(super) fenced: bool,
-    /// The limits in force. They are lower than `configured` while `are_outboxes_full`.
     pub(super) limits: OutboxLimits,
-    pub(super) configured: OutboxLimits,
-    /// Whether all outboxes of the node together exceed their limit.
-    pub(super) are_outboxes_full: bool,
     pub(super) credit: ShardCredit,
     /// The connections that the next census visits.
     pub(super) holders: Vec<Holder>,
     pub(super) receiving: ReceiveBuffers,
-    pub(super) spilling: SpillingSockets,
     /// What the last turn has left of the inbox's contents.
     pub(super) arrears: Option<Box<InboxContents>>,
     pub(super) shards: Shards,
@@ -136,12 +130,9 @@ impl ShardState {
             lease: None,
             fenced: false,
             limits,
-            configured: limits,
-            are_outboxes_full: false,
             credit: ShardCredit::default(),
             holders: Vec::new(),
             receiving: ReceiveBuffers::default(),
-            spilling: SpillingSockets::default(),
             arrears: None,
             shards,
             bytes: 0,
@@ -214,6 +205,7 @@ impl ShardState {
         let tick = self.wheel.now();
         let outbox = &mut self.outboxes[index as usize];
         outbox.link = Some(link);
+        outbox.reset_send_limits(self.limits.plain_bytes_max);
         outbox.deadlines.opened_tick = tick;
         outbox.deadlines.last_read_tick = tick;
         let generation = outbox.generation;
@@ -299,7 +291,7 @@ impl ShardState {
     /// without reading. Other clients stay below it: QoS 0 messages have their own limit, and the window limits
     /// unacknowledged messages, even if they are sent twice.
     pub(super) fn output_limit(&self) -> usize {
-        self.configured.plain_bytes_max + 2 * self.configured.window.bytes_max
+        self.limits.plain_bytes_max + SOCKET_BUFFER_BYTES + 2 * self.limits.window.bytes_max
     }
 
     /// Delivery from a queue pauses while the connection has this many unwritten bytes.
@@ -314,23 +306,6 @@ impl ShardState {
 
     pub(super) fn window_limits(&self) -> WindowLimits {
         self.limits.window
-    }
-
-    /// While all outboxes together are full, no backlog may grow beyond a small one.
-    pub(super) fn set_outboxes_full(&mut self, are_full: bool) {
-        let bytes_max = if are_full { SMALL_BACKLOG_BYTES as usize } else { usize::MAX };
-        self.limits.plain_bytes_max = self.configured.plain_bytes_max.min(bytes_max);
-        self.limits.window.bytes_max = self.configured.window.bytes_max.min(bytes_max);
-        self.are_outboxes_full = are_full;
-    }
-
-    /// Runs `deliver` with each connection's configured limits, even if all outboxes together are full.
-    pub fn with_configured_limits<T>(&mut self, deliver: impl FnOnce(&mut Self) -> T) -> T {
-        let are_full = self.are_outboxes_full;
-        self.set_outboxes_full(false);
-        let result = deliver(self);
-        self.set_outboxes_full(are_full);
-        result
     }
 
     /// Pauses a connection that exceeds its publish rate until the next tick.

@@ -12,7 +12,7 @@ use crate::budget::MemoryPromise;
 pub enum ConnectionWork {
     /// Sending a message to many subscribers.
     Publish,
-    /// Sending retained messages or device commands.
+    /// Sending retained messages, device commands, or large messages from the queue of a shared subscription.
     Backlog,
     /// Copying a payload that many connections share into the socket.
     Write,
@@ -105,8 +105,20 @@ impl CreditQueue {
         self.readers += usize::from(is_reader);
     }
 
-    pub(super) fn pop(&mut self) -> Option<(CreditWaiter, usize)> {
-        let key @ (_, is_reader) = self.turns.pop_front()?;
+    /// The number of each tenant's waiters.
+    pub(super) fn counts(&self) -> HashMap<TenantKey, u64> {
+        let mut counts = HashMap::new();
+        for ((tenant, _), queue) in &self.queues {
+            *counts.entry(*tenant).or_default() += (queue.started.len() + queue.new_readers.len()) as u64;
+        }
+        counts
+    }
+
+    /// Takes the next waiter of a tenant that is not `skipped`. Skipped tenants keep their places.
+    pub(super) fn pop(&mut self, skipped: Option<&HashSet<TenantKey>>) -> Option<(CreditWaiter, usize)> {
+        let position =
+            self.turns.iter().position(|(tenant, _)| skipped.is_none_or(|it| !it.contains(tenant)))?;
+        let key @ (_, is_reader) = self.turns.remove(position)?;
         let queue = self.queues.get_mut(&key).expect("a tenant has a turn only while it has waiters");
         let next = queue.pop();
         if queue.is_empty() {
@@ -135,6 +147,11 @@ pub(super) struct ShardCredit {
     pub waiters: CreditQueue,
     /// The tenants whose small messages need credit too.
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
+    /// The credit that is left for all but the `heavy_tenants` once the node's credit is spent.
+    pub spare_bytes: u64,
+    pub heavy_tenants: Arc<HashSet<TenantKey>>,
+    /// What the shard's shared subscriptions may load from their queues, while memory is scarce.
+    pub prefetch_bytes_max: Option<u64>,
 }
 
 impl Default for ShardCredit {
@@ -146,6 +163,9 @@ impl Default for ShardCredit {
             withheld_since_tick: None,
             waiters: CreditQueue::default(),
             lagging_tenants: Arc::default(),
+            spare_bytes: 0,
+            heavy_tenants: Arc::default(),
+            prefetch_bytes_max: None,
         }
     }
 }

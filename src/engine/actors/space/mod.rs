@@ -1,7 +1,7 @@
 //! The state of a topic space that this node's threads share: an index of its subscriptions on all nodes, and the epoch
 //! counters that invalidate cached routes.
 //!
-//! - [`table`] holds the spaces in use, and [`traffic`] counts the load of each.
+//! - [`table`] holds the spaces in use, [`traffic`] counts the load of each, and [`waits`] their waits for memory.
 //! - [`reindex`] updates the index after topic rules change.
 //! - [`shared_subscriptions`] has the members of shared subscriptions.
 //! - [`presence`] collects the monitoring messages that are due for applications.
@@ -15,6 +15,7 @@ pub mod seen;
 pub mod shared_subscriptions;
 pub mod table;
 pub mod traffic;
+pub mod waits;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

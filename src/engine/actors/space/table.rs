@@ -11,6 +11,7 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
 use crate::actors::space::seen::SeenMessages;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
+use crate::actors::space::waits::MemoryWaits;
 use crate::actors::store_pacing::StorePacing;
 use crate::domain::catalog::PendingWill;
 use crate::domain::principal::SpaceId;
@@ -33,6 +34,7 @@ pub struct Spaces {
     pub assigned: SeenMessages,
     /// The connection limit of this node, which the spaces share. Set when the listeners open.
     pub connections_max: OnceLock<u64>,
+    pub memory_waits: MemoryWaits,
     own_node: OwnNode,
     /// Index of the last entry that ended a session whose connection may still be there.
     last_end: AtomicU64,
@@ -53,6 +55,7 @@ impl Spaces {
             seen,
             assigned,
             connections_max: OnceLock::new(),
+            memory_waits: MemoryWaits::default(),
             own_node,
             last_end: AtomicU64::new(0),
             last_wills,

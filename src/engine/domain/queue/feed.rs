@@ -64,6 +64,21 @@ impl QueuePage {
         self.bytes() + self.messages.len() * MESSAGE_OVERHEAD_BYTES
     }
 
+    /// Drops the messages beyond `weight_max`, unless not even the first fits. Returns whether the page fits now.
+    pub fn trim(&mut self, weight_max: usize) -> bool {
+        let mut weight = 0;
+        let fitting = self.messages.iter().take_while(|message| {
+            weight += message.bytes() + MESSAGE_OVERHEAD_BYTES;
+            weight <= weight_max
+        });
+        let count = fitting.count();
+        if count > 0 {
+            self.messages.truncate(count);
+            self.messages.shrink_to_fit();
+        }
+        count == self.messages.len()
+    }
+
     /// The position after the last message.
     pub fn end(&self) -> QueuePosition {
         self.messages.iter().fold(self.first, |position, message| position.after(message))
@@ -498,6 +513,11 @@ impl Feed {
     pub fn weight(&self) -> usize {
         let entries = if self.sent.len() > UNWEIGHED_ENTRIES_MAX { self.sent.capacity() } else { 0 };
         self.waiting_bytes + self.waiting.len() * MESSAGE_OVERHEAD_BYTES + entries * size_of::<Sent>()
+    }
+
+    /// Whether the feed holds no more than an ordinary connection does.
+    pub fn is_light(&self) -> bool {
+        self.weight() == 0
     }
 
     /// Frees the lists that a finished burst has left empty.

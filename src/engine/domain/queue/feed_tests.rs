@@ -211,3 +211,16 @@ fn an_ignored_pubrel_is_completed_once_the_client_has_provably_read_it() {
     assert_eq!(send(&mut feed, 2), "+20002");
     assert_eq!((head_after(&mut feed, 20_002), feed.in_flight_messages()), (Some(20_002), 0));
 }
+
+/// Without credit, a page of many small messages was dropped whole, so its session got two pages a second.
+#[test]
+fn a_trimmed_page_keeps_its_first_messages_and_the_feed_asks_for_the_rest() {
+    let (mut feed, mut page) = (Feed::default(), page(0, 100, 0));
+    let message_weight = page.weight() / 100;
+    assert!(!page.trim(message_weight - 1) && page.messages.len() == 100);
+    assert!(page.trim(3 * message_weight));
+    feed.take(page);
+    assert_eq!(send(&mut feed, 9), "+1+2+3");
+    assert!(feed.is_light());
+    assert_eq!(feed.wanted(true).and_then(|(from, _)| from), Some(at(3)));
+}

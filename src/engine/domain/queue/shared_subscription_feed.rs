@@ -160,6 +160,14 @@ impl SharedSubscriptionFeed {
         lane.declined.clear();
     }
 
+    /// Declines the response to a request, so that the leader assigns its messages again.
+    pub fn refuse(&mut self, partition: u16, sequence: u64) {
+        let lane = self.lanes.get_mut(usize::from(partition));
+        if let Some(lane) = lane.filter(|lane| lane.sequence == sequence && lane.asked.is_some()) {
+            lane.withdraw();
+        }
+    }
+
     /// The message that has waited longest for a member.
     pub fn peek(&self) -> Option<&Arc<QueuedMessage>> {
         self.waiting.front().map(|(_, message)| message)
@@ -370,6 +378,15 @@ mod tests {
         feeds[0].withdraw_declined();
         assert_eq!(numbers(&leader.serve(&mut feeds[0], ROOM)), [0]);
         assert!(leader.1.undeliverable(&both).is_empty());
+    }
+
+    #[test]
+    fn the_messages_of_a_refused_page_come_again() {
+        let (mut leader, mut feed) = (Leader::new(), feed(1));
+        let (_, take) = feed.requests(ROOM, true).remove(0);
+        assert!(leader.answer(take.clone()).is_some());
+        feed.refuse(0, take.sequence);
+        assert_eq!(numbers(&leader.serve(&mut feed, ROOM)), [0, 1]);
     }
 
     #[test]
