@@ -1,15 +1,15 @@
-//! Verifies uploaded certificate revocation lists (CRLs), and stores them in the catalog.
+//! Verifies uploaded certificate revocation lists (CRLs), and stores them, links and lock-outs in the catalog.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_engine::clock;
 use rookery_engine::domain::authority::Authority;
-use rookery_engine::domain::catalog::{Catalog, Command, CrlUpload, Rejection, RevocationPlan};
-use rookery_engine::domain::id::RegistryId;
-use rookery_engine::domain::revocation::Revocations;
+use rookery_engine::domain::catalog::{
+    Catalog, Command, CrlUpload, Rejection, RevocationPlan, RevocationTable,
+};
 use rookery_engine::input::crl::{CRL_FILE_BYTES_MAX, CrlFileError};
-use rookery_engine::store::{CatalogHandle, StoreError};
+use rookery_engine::store::{CatalogHandle, Feature, StoreError};
 use rookery_engine::verify::crl::{self, CrlError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -29,23 +29,22 @@ const UPLOADS_MAX: usize = 2;
 /// How often an upload starts again because another upload for the same CA has interfered.
 const ATTEMPTS_MAX: usize = 10;
 
-/// Lists to store for a CA, before they are verified.
+/// What to store for a CA, before its lists are verified.
 pub struct CrlRequest {
-    pub registry: RegistryId,
-    pub authority: Authority,
-    /// Whether to add the CA to the registry.
-    pub adds_authority: bool,
+    /// Without lists.
+    pub upload: CrlUpload,
     /// The PEM or DER file.
-    pub content: Bytes,
-    pub has_deadline: bool,
+    pub content: Option<Bytes>,
+    /// The linked CAs. If one of them has signed the lists, they are stored for that CA.
+    pub relatives: Vec<Authority>,
     pub is_dry_run: bool,
 }
 
 /// The result of [`CrlUploads::store`].
 pub struct StoredCrl {
     pub upload: Arc<CrlUpload>,
-    pub before: Revocations,
-    pub after: Revocations,
+    pub before: RevocationTable,
+    pub after: RevocationTable,
 }
 
 /// Limits the concurrent uploads of a node.
@@ -64,7 +63,8 @@ impl CrlUploads {
     ///
     /// # Errors
     /// INVALID_ARGUMENT for a list that is not accepted, RESOURCE_EXHAUSTED above a limit, or the store's error.
-    pub async fn store(&self, catalog: &CatalogHandle, request: CrlRequest) -> Result<StoredCrl, Status> {
+    pub async fn store(&self, catalog: &CatalogHandle, mut request: CrlRequest) -> Result<StoredCrl, Status> {
+        request.upload.postpones_warnings = catalog.supports(Feature::CRL_SCHEDULES);
         let is_dry_run = request.is_dry_run;
         let permit = Arc::new(Arc::clone(&self.permits).acquire_owned().await.ok());
         let upload = Arc::new(run_with(&permit, move || verified(request)).await?);
@@ -75,8 +75,13 @@ impl CrlUploads {
                 run_with(&permit, move || plan(&view, &planned)).await?;
             let before = first_before.get_or_insert(before).clone();
             let proposing = async {
-                for change in changes.into_iter().filter(|_| !is_dry_run) {
-                    catalog.make(&Command::ChangeRevocations(change)).await?;
+                let commands: Vec<_> = changes.into_iter().map(Command::ChangeRevocations).collect();
+                // Check all batches first, because a later one may need a newer format.
+                for command in &commands {
+                    catalog.until_writable(command).await?;
+                }
+                for command in commands.iter().filter(|_| !is_dry_run) {
+                    catalog.make(command).await?;
                 }
                 Ok(())
             };
@@ -104,13 +109,22 @@ async fn run_with<T: Send + 'static>(
 }
 
 fn verified(request: CrlRequest) -> Result<CrlUpload, Status> {
-    let CrlRequest { registry, authority, adds_authority, content, has_deadline, .. } = request;
-    let (subject, lists) =
-        crl::read(&authority.certificate.certificate_data.text(), &content).map_err(|error| match error {
-            CrlError::File(CrlFileError::TooLarge) => Status::resource_exhausted(format!("crl: {error}")),
-            error => ApiError::from(FieldViolation::new("crl", error)).into(),
-        })?;
-    Ok(CrlUpload { registry, authority, adds_authority, subject, lists, has_deadline })
+    let CrlRequest { mut upload, content, relatives, .. } = request;
+    let Some(content) = content else { return Ok(upload) };
+    let read = |authority: &Authority| crl::read(&authority.certificate.certificate_data.text(), &content);
+    let mut lists = read(&upload.authority);
+    // After a change of keys, the job that uploads the list may still name the old CA.
+    if matches!(lists, Err(CrlError::OtherSignature { .. }))
+        && let Some((signer, signed)) =
+            relatives.into_iter().find_map(|it| read(&it).ok().map(|lists| (it, lists)))
+    {
+        (upload.authority, lists) = (signer, Ok(signed));
+    }
+    upload.lists = lists.map_err(|error| match error {
+        CrlError::File(CrlFileError::TooLarge) => Status::resource_exhausted(format!("crl: {error}")),
+        error => ApiError::from(FieldViolation::new("crl", error)).into(),
+    })?;
+    Ok(upload)
 }
 
 fn plan(catalog: &Catalog, upload: &CrlUpload) -> Result<RevocationPlan, Status> {

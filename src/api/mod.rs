@@ -18,7 +18,7 @@
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
 //! * [`discarding`] rejects lower limits that would delete queued messages.
-//! * [`crl`] verifies and stores certificate revocation lists.
+//! * [`crl`] verifies and stores certificate revocation lists, and [`namesakes`] relates CAs with one subject.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -42,6 +42,7 @@ pub mod iam;
 mod member_reports;
 mod middleware;
 mod names;
+mod namesakes;
 pub mod operators;
 mod output_reports;
 pub mod packed;

@@ -122,6 +122,8 @@ fn registry(command: &RegistryCommand) -> CommandEffect {
         | C::Rule(RuleCommand::Remove(_))
         | C::Authority(
             AuthorityCommand::Revoke(_)
+            | AuthorityCommand::Link(_)
+            | AuthorityCommand::LockOut(_)
             | AuthorityCommand::ClearRevocations { .. }
             | AuthorityCommand::Remove { .. },
         ) => AsksItself,

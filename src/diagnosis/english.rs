@@ -490,7 +490,7 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
              RSA-PSS with a salt length other than the hash length, cannot be verified.",
         ),
         Refusal::CertificateRevoked => (
-            "the CA has revoked the certificate, or put it on hold",
+            "the CA has revoked the certificate or put it on hold, or the CA is locked out",
             "Issue a new certificate. To end a hold, release it at the CA, and store the new CRL with `rookery \
              registry authority revoke`.",
         ),
@@ -503,6 +503,11 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
             "the CA is strict, and its own certificate has expired or is not yet valid",
             "Replace the CA with its renewed certificate, or check the server's clock. Registered certificates keep \
              working.",
+        ),
+        Refusal::AuthorityRevoked => (
+            "a stored revocation list revokes the CA itself, so the CA provisions no certificates",
+            "Issue a certificate from another CA. If the CA's key was stolen, a global admin can also reject its \
+             registered certificates with `rookery registry authority lock-out`.",
         ),
         Refusal::CrlOutdated => (
             "the CA's revocation list is outdated, so the CA provisions no certificates",

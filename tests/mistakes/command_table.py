@@ -34,7 +34,7 @@ HARMLESS = {
     "queue": "list peek",
     "quota": "list",
     "registry": "create enable get list list-device-topic-aliases logs why",
-    "registry authority": "add list revoke",
+    "registry authority": "add link list revoke",
     "registry certificate": "add list",
     "registry password": "add list",
     "registry rule": "add list",
@@ -89,6 +89,7 @@ RESOURCES = {
     "registry update": "{registry} --session-expiry 0 --discard",
     "registry unblock": "pump --registry-id {registry_id}",
     "registry authority clear-revocations": "factory --registry-id {registry_id}",
+    "registry authority lock-out": "factory --registry-id {registry_id}",
     "registry authority remove": "factory --registry-id {registry_id}",
     "registry rule remove": "{registry} 1",
     "registry yds-export delete": "{registry} --ds-export-id stream",
@@ -108,7 +109,8 @@ PROMPTING = {"queue remove", "queue purge", "output dead delete"} | {
 # The rows of RESOURCES that a protected context refuses without `--yes`. The other rows change only one thing.
 FAR_REACHING = (PROMPTING - {"queue remove", "device delete"}) | {
     *("rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
-    *("registry authority clear-revocations", "registry authority remove", "registry yds-export delete", "quota set"),
+    *(f"registry authority {verb}" for verb in ("clear-revocations", "lock-out", "remove")),
+    *("registry yds-export delete", "quota set"),
     *(f"{kind} {verb}" for kind in ("registry", "broker") for verb in ("update", "certificate delete", "password delete")),
 }
 

@@ -490,12 +490,27 @@ pub struct Authority {
     pub renew_registered: bool,
     #[prost(bool, tag = "123")]
     pub strict: bool,
-    /// Absent if no CRL is stored for the CA's key.
+    /// Absent if no CRL is stored for the CA's key, or for that of a linked CA.
     #[prost(message, optional, tag = "124")]
     pub revocations: ::core::option::Option<RevocationSummary>,
     /// Problems with the CA certificate or its CRLs, in English.
     #[prost(string, repeated, tag = "125")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a stored CRL revokes the CA's certificate, or that of a CA above it. The CA then provisions nothing.
+    #[prost(bool, tag = "126")]
+    pub revoked: bool,
+    /// Whether every certificate that the CA has signed is rejected.
+    #[prost(bool, tag = "127")]
+    pub locked_out: bool,
+    /// The name of the registry's CA that this one continues. Empty if there is none, or if it was removed.
+    #[prost(string, tag = "128")]
+    pub continues: ::prost::alloc::string::String,
+    /// Whether the CA is declared to continue no other CA.
+    #[prost(bool, tag = "129")]
+    pub unrelated: bool,
+    /// The registry's CAs with the same subject for which `Link` has not decided whether they are related.
+    #[prost(string, repeated, tag = "130")]
+    pub undecided_namesakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Authority {
     const NAME: &'static str = "Authority";
@@ -507,7 +522,7 @@ impl ::prost::Name for Authority {
         "type.googleapis.com/rookery.devices.v1.Authority".into()
     }
 }
-/// What the CRLs of a CA have stored.
+/// What the CRLs of a CA have stored. The deadline also follows the lists of linked CAs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationSummary {
     /// The number of permanently revoked serial numbers.
@@ -574,6 +589,11 @@ pub struct AddAuthorityRequest {
     /// CRLs to store with the CA, as in `RevokeCertificatesRequest`. If they are rejected, the CA is not added.
     #[prost(bytes = "bytes", tag = "124")]
     pub crl: ::prost::bytes::Bytes,
+    /// As in `LinkAuthorityRequest`. One of the two is required if the registry has a CA with the same subject.
+    #[prost(string, tag = "125")]
+    pub continues: ::prost::alloc::string::String,
+    #[prost(bool, tag = "126")]
+    pub unrelated: bool,
 }
 impl ::prost::Name for AddAuthorityRequest {
     const NAME: &'static str = "AddAuthorityRequest";
@@ -659,10 +679,10 @@ impl ::prost::Name for UnblockRequest {
 pub struct RevokeCertificatesRequest {
     #[prost(string, tag = "1")]
     pub registry_id: ::prost::alloc::string::String,
-    /// The name of the CA that has signed the lists.
+    /// The name of the CA that has signed the lists, or of a CA that is linked to it.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// One or more complete CRLs, in PEM or DER format.
+    /// One or more complete or delta CRLs, in PEM or DER format.
     #[prost(bytes = "bytes", tag = "3")]
     pub crl: ::prost::bytes::Bytes,
     /// Reports the changes without making them.
@@ -683,7 +703,58 @@ impl ::prost::Name for RevokeCertificatesRequest {
         "type.googleapis.com/rookery.devices.v1.RevokeCertificatesRequest".into()
     }
 }
-/// What the CRLs have changed, or would change in a dry run.
+/// The decision about a CA. Set either `continues` or `unrelated`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkAuthorityRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The name of the registry's CA that has the same subject and the previous key.
+    #[prost(string, tag = "3")]
+    pub continues: ::prost::alloc::string::String,
+    /// The CA continues no other CA.
+    #[prost(bool, tag = "4")]
+    pub unrelated: bool,
+    /// Reports the changes without making them.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+}
+impl ::prost::Name for LinkAuthorityRequest {
+    const NAME: &'static str = "LinkAuthorityRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.LinkAuthorityRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.LinkAuthorityRequest".into()
+    }
+}
+/// The CA to lock out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockOutAuthorityRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Reports the changes without making them.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// Ends the lock-out instead. The CA's CRLs stay in force.
+    #[prost(bool, tag = "4")]
+    pub undo: bool,
+}
+impl ::prost::Name for LockOutAuthorityRequest {
+    const NAME: &'static str = "LockOutAuthorityRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.LockOutAuthorityRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.LockOutAuthorityRequest".into()
+    }
+}
+/// What CRLs, a link or a lock-out have changed, or would change in a dry run.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RevokeCertificatesResponse {
     /// The number of serial numbers that were not revoked before.
@@ -710,6 +781,10 @@ pub struct RevokeCertificatesResponse {
     /// Problems that did not prevent the change, in English.
     #[prost(string, repeated, tag = "8")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The registry's CAs with the same subject whose certificates the lists name, but do not cover. Those certificates
+    /// are still accepted until `Link` is called. Treat this as a failure, although the lists are stored.
+    #[prost(string, repeated, tag = "9")]
+    pub undecided_namesakes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for RevokeCertificatesResponse {
     const NAME: &'static str = "RevokeCertificatesResponse";
@@ -751,8 +826,8 @@ pub mod authority_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` and `ClearRevocations` require the
-    /// global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
+    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add`, `Link`, `LockOut` and
+    /// `ClearRevocations` require the global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
     #[derive(Debug, Clone)]
     pub struct AuthorityServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -958,7 +1033,62 @@ pub mod authority_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Deletes everything that the CA's CRLs have stored, so that the listed certificates are accepted again.
+        /// Declares whether a CA continues another one with the same subject. The CRLs of linked CAs cover the certificates of
+        /// all their keys. The link outlasts the removal of either CA.
+        pub async fn link(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.AuthorityService/Link",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.devices.v1.AuthorityService", "Link"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Rejects every certificate that the CA's key has signed, in every registry and broker, and closes their connections.
+        /// The lock-out outlasts the removal of the CA.
+        pub async fn lock_out(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LockOutAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeCertificatesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.AuthorityService/LockOut",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.devices.v1.AuthorityService", "LockOut"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes everything that the CA's CRLs have stored, and ends its lock-out, so that its certificates are accepted
+        /// again.
         pub async fn clear_revocations(
             &mut self,
             request: impl tonic::IntoRequest<super::ClearRevocationsRequest>,
@@ -1025,14 +1155,28 @@ pub mod authority_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn link_codec() -> crate::server::UnaryCodec<
+        super::LinkAuthorityRequest,
+        super::RevokeCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
+    fn lock_out_codec() -> crate::server::UnaryCodec<
+        super::LockOutAuthorityRequest,
+        super::RevokeCertificatesResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn clear_revocations_codec() -> crate::server::UnaryCodec<
         super::ClearRevocationsRequest,
         (),
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add` and `ClearRevocations` require the
-    /// global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
+    /// Manages the CAs (authorities) that a registry trusts for provisioning. `Add`, `Link`, `LockOut` and
+    /// `ClearRevocations` require the global ADMIN role, `List` requires VIEWER, and the other methods require EDITOR.
     pub trait AuthorityService: Send + Sync + 'static {
         /// Adds a CA that directly signs device certificates. A CA key can belong to only one registry.
         fn add(
@@ -1066,7 +1210,24 @@ pub mod authority_service_server {
         ) -> impl Future<
             Output = Result<Response<super::RevokeCertificatesResponse>, Status>,
         > + Send;
-        /// Deletes everything that the CA's CRLs have stored, so that the listed certificates are accepted again.
+        /// Declares whether a CA continues another one with the same subject. The CRLs of linked CAs cover the certificates of
+        /// all their keys. The link outlasts the removal of either CA.
+        fn link(
+            &self,
+            request: Request<super::LinkAuthorityRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::RevokeCertificatesResponse>, Status>,
+        > + Send;
+        /// Rejects every certificate that the CA's key has signed, in every registry and broker, and closes their connections.
+        /// The lock-out outlasts the removal of the CA.
+        fn lock_out(
+            &self,
+            request: Request<super::LockOutAuthorityRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::RevokeCertificatesResponse>, Status>,
+        > + Send;
+        /// Deletes everything that the CA's CRLs have stored, and ends its lock-out, so that its certificates are accepted
+        /// again.
         fn clear_revocations(
             &self,
             request: Request<super::ClearRevocationsRequest>,
@@ -1148,6 +1309,18 @@ pub mod authority_service_server {
                     call.unary(
                         revoke_codec(),
                         |it, request| async move { it.revoke(request).await },
+                    )
+                }
+                "/rookery.devices.v1.AuthorityService/Link" => {
+                    call.unary(
+                        link_codec(),
+                        |it, request| async move { it.link(request).await },
+                    )
+                }
+                "/rookery.devices.v1.AuthorityService/LockOut" => {
+                    call.unary(
+                        lock_out_codec(),
+                        |it, request| async move { it.lock_out(request).await },
                     )
                 }
                 "/rookery.devices.v1.AuthorityService/ClearRevocations" => {

@@ -1045,6 +1045,7 @@ pub struct Revocations {
     /// Identifies the scope of a CRL.
     #[prost(string, tag = "5")]
     pub distribution_point: ::prost::alloc::string::String,
+    /// Empty if the CA has no CRL.
     #[prost(string, tag = "6")]
     pub this_update: ::prost::alloc::string::String,
     /// Empty if the CRL has no deadline.
@@ -1057,6 +1058,15 @@ pub struct Revocations {
     /// Keeps out the replaced certificates of deleted devices, and of devices without a credential.
     #[prost(message, repeated, tag = "10")]
     pub name_dates: ::prost::alloc::vec::Vec<revocations::NameDate>,
+    /// Whether `this_update` is that of a delta CRL.
+    #[prost(bool, tag = "11")]
+    pub delta: bool,
+    /// Whether every certificate of `authority` is rejected.
+    #[prost(bool, tag = "12")]
+    pub locked_out: bool,
+    /// The digest of the key that `authority` continues, even if that CA was removed.
+    #[prost(string, tag = "13")]
+    pub continues_key: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Revocations`.
 pub mod revocations {
@@ -1249,6 +1259,11 @@ pub mod authority_list {
         /// If absent, a stored CA with the same key keeps its setting, and a new CA is strict.
         #[prost(bool, optional, tag = "123")]
         pub strict: ::core::option::Option<bool>,
+        /// The name of another entry. Without `continues` and `unrelated`, the stored decision remains.
+        #[prost(string, tag = "124")]
+        pub continues: ::prost::alloc::string::String,
+        #[prost(bool, tag = "125")]
+        pub unrelated: bool,
     }
     impl ::prost::Name for Entry {
         const NAME: &'static str = "Entry";
@@ -3233,8 +3248,8 @@ impl ::prost::Name for ListWarningsResponse {
 pub struct Warning {
     /// `session_stalled`, `messages_dropped`, `mailbox_full`, `subscription_rejected`, `quota_nearly_full`,
     /// `session_limit`, `limit_reached`, `anonymous_rejected`, `memory_pressure`, `rollout_paused`, `devices_silent`,
-    /// `silence_unchecked`, `certificates_expiring`, `crl_expiring`, `authority_expiring`, `issuer_unreachable` or
-    /// `authenticator_unreachable`. Later releases may add kinds.
+    /// `silence_unchecked`, `certificates_expiring`, `crl_expiring`, `authority_expiring`, `authority_revoked`,
+    /// `authority_undecided`, `issuer_unreachable` or `authenticator_unreachable`. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// A short description of the problem.

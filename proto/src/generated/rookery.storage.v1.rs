@@ -2538,7 +2538,7 @@ impl ::prost::Name for ResourceQuota {
         "type.googleapis.com/rookery.storage.v1.ResourceQuota".into()
     }
 }
-/// A CA that has signed CRLs.
+/// A CA that has signed CRLs, is locked out, or is linked to another.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CrlIssuer {
     /// The SHA-256 of the CA's public key.
@@ -2555,6 +2555,14 @@ pub struct CrlIssuer {
     pub registry_id: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub folder_id: ::prost::alloc::string::String,
+    /// Whether every certificate of the key is rejected. From format 11 on, like the fields below.
+    #[prost(bool, tag = "6")]
+    pub is_locked_out: bool,
+    /// The key digest of the CA that this one continues. At most one of the two fields is set.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub continues: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "8")]
+    pub is_unrelated: bool,
 }
 impl ::prost::Name for CrlIssuer {
     const NAME: &'static str = "CrlIssuer";
@@ -2576,6 +2584,9 @@ pub struct CrlValidity {
     /// Whether provisioning stops after `next_update_s`.
     #[prost(bool, tag = "3")]
     pub has_deadline: bool,
+    /// No warning about the deadline is due before this time. From format 11 on.
+    #[prost(int64, optional, tag = "4")]
+    pub quiet_until_s: ::core::option::Option<i64>,
 }
 impl ::prost::Name for CrlValidity {
     const NAME: &'static str = "CrlValidity";
@@ -2593,7 +2604,7 @@ pub struct RevocationEdit {
     /// A prefix of the digest of the CRL's issuing distribution point. Empty with `revoke`.
     #[prost(bytes = "bytes", tag = "1")]
     pub distribution_point: ::prost::bytes::Bytes,
-    #[prost(oneof = "revocation_edit::Edit", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "revocation_edit::Edit", tags = "2, 3, 4, 5, 6")]
     pub edit: ::core::option::Option<revocation_edit::Edit>,
 }
 /// Nested message and enum types in `RevocationEdit`.
@@ -2608,6 +2619,9 @@ pub mod revocation_edit {
         Release(::prost::bytes::Bytes),
         #[prost(message, tag = "5")]
         Validity(super::CrlValidity),
+        /// The `thisUpdate` of the latest delta CRL. From format 11 on.
+        #[prost(int64, tag = "6")]
+        DeltaUpdateS(i64),
     }
 }
 impl ::prost::Name for RevocationEdit {

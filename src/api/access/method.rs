@@ -151,7 +151,9 @@ impl Method {
             // Otherwise one folder could capture the devices of another.
             ("rookery.devices.v1.AuthorityService", "Add") => FolderScope::Cluster,
             // A revocation applies in all folders.
-            ("rookery.devices.v1.AuthorityService", "ClearRevocations") => FolderScope::Cluster,
+            ("rookery.devices.v1.AuthorityService", "ClearRevocations" | "Link" | "LockOut") => {
+                FolderScope::Cluster
+            }
             _ if method.is_client_streaming() || !identifies_folder(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
         };
@@ -224,7 +226,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.admin.v1.AccessService", _) | (LOGIN_SERVICE, "Logout") => Needed::Token,
         ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _)
         | ("rookery.identity.v1.IssuerService" | "rookery.identity.v1.AuthenticatorService", _)
-        | ("rookery.devices.v1.AuthorityService", "Add" | "ClearRevocations") => {
+        | ("rookery.devices.v1.AuthorityService", "Add" | "ClearRevocations" | "Link" | "LockOut") => {
             Needed::Action(ApiAction::Administer)
         }
         ("yandex.cloud.iot.devices.v1.DeviceDataService", _) => {

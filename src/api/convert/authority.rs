@@ -1,12 +1,12 @@
 //! Converts provisioning CAs and certificate details.
 
+use rookery_engine::actors::revoking_issuer::is_authority_revoked;
 use rookery_engine::domain::authority::{Authority, PER_MINUTE_DEFAULT};
-use rookery_engine::domain::catalog::NewCertificate;
+use rookery_engine::domain::catalog::{Ancestry, CaLineage, Catalog, NewCertificate, RevocationTable};
 use rookery_engine::domain::credential::Certificate;
 use rookery_engine::domain::device_naming::{NameField, NamingRule, check_pattern};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::name::check_name;
-use rookery_engine::domain::revocation::Revocations;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::verify::authority::{CertificateFacts, digests};
 use rookery_engine::verify::usage::IgnoredRestrictions;
@@ -16,6 +16,7 @@ use rookery_proto::rookery::fleet::v1::authority_list::Entry;
 use super::attributes::{labels, labels_to_pb};
 use super::timestamp;
 use crate::api::credential::read_certificate;
+use crate::api::namesakes;
 use crate::api::validate::FieldViolation;
 
 /// The range of a protobuf timestamp in seconds: the years 1 to 9999.
@@ -56,8 +57,8 @@ pub fn authority(entry: &Entry, now: Timestamp) -> Result<Authority, FieldViolat
     })
 }
 
-/// Converts a CA for a fleet file.
-pub fn entry_to_pb(authority: &Authority) -> Entry {
+/// Converts a CA for a fleet file. `all` are the CAs of its registry.
+pub fn entry_to_pb(authority: &Authority, all: &[Authority], table: &RevocationTable) -> Entry {
     Entry {
         name: authority.name.to_string(),
         certificate: authority.certificate.certificate_data.text().into_owned(),
@@ -68,27 +69,46 @@ pub fn entry_to_pb(authority: &Authority) -> Entry {
         name_pattern: authority.naming.pattern.to_string(),
         renew_registered: authority.renew_registered,
         strict: Some(authority.is_strict()),
+        continues: namesakes::predecessor(table, authority, all)
+            .map(|it| it.name.to_string())
+            .unwrap_or_default(),
+        unrelated: table.ancestry(&authority.key_digest) == Ancestry::Unrelated,
     }
 }
 
-/// Converts a CA for an API response.
+/// Converts a CA for an API response. May verify signatures.
 pub fn authority_to_pb(
+    catalog: &Catalog,
     registry: &RegistryId,
     authority: &Authority,
-    revocations: Option<&Revocations>,
     now: Timestamp,
 ) -> pb::Authority {
-    let now_s = now.seconds().cast_signed();
-    let Entry { name, certificate, admit, labels, per_minute, name_pattern, .. } = entry_to_pb(authority);
-    let facts = CertificateFacts::of_pem(&certificate);
-    let of_dates = facts.as_ref().and_then(|facts| date_warning(authority, facts, now_s));
-    let of_lists = revocations.and_then(|it| outdated_warning(it, now_s));
+    let (now_s, table, all) =
+        (now.seconds().cast_signed(), catalog.revocations(), catalog.authorities_of(registry));
+    let Entry { name, certificate, admit, labels, per_minute, name_pattern, continues, unrelated, .. } =
+        entry_to_pb(authority, all, table);
+    let (key, facts) = (&authority.key_digest, CertificateFacts::of_pem(&certificate));
+    let (revoked, locked_out) = (is_authority_revoked(catalog, table, authority), table.is_locked_out(key));
+    let undecided = namesakes::undecided(table, authority, all);
+    let mut warnings = Vec::from_iter(standing_warning(revoked, locked_out).map(str::to_owned));
+    warnings.extend(facts.as_ref().and_then(|facts| date_warning(authority, facts, now_s)));
+    warnings.extend(restriction_warnings(&certificate));
+    warnings.extend(outdated_warning(&table.lineage(key), now_s).filter(|_| !locked_out));
+    warnings.extend(undecided.iter().map(|it| {
+        let choices = namesakes::choices(table, registry, [*it, authority]);
+        format!("the CRLs of this CA do not cover CA {:?}, which has the same subject; {choices}", it.name)
+    }));
     pb::Authority {
         registry_id: registry.to_string(),
-        warnings: of_dates.into_iter().chain(restriction_warnings(&certificate)).chain(of_lists).collect(),
+        warnings,
         details: facts.map(details),
         strict: authority.is_strict(),
-        revocations: revocations.map(|it| revocation_summary(it, now_s)),
+        revocations: revocation_summary(table, key, now_s),
+        revoked,
+        locked_out,
+        continues,
+        unrelated,
+        undecided_namesakes: undecided.iter().map(|it| it.name.to_string()).collect(),
         name,
         certificate,
         admit,
@@ -99,6 +119,17 @@ pub fn authority_to_pb(
         renew_registered: authority.renews_registered(),
         created_time: Some(timestamp(authority.certificate.created_at)),
         fingerprint: authority.certificate.fingerprint.to_string(),
+    }
+}
+
+fn standing_warning(is_revoked: bool, is_locked_out: bool) -> Option<&'static str> {
+    match (is_revoked, is_locked_out) {
+        (_, true) => Some("the CA is locked out, so every certificate that it has signed is rejected"),
+        (true, false) => Some(
+            "the CA is revoked, so it provisions and renews nothing; its registered certificates keep working until \
+             a global admin locks it out",
+        ),
+        (false, false) => None,
     }
 }
 
@@ -131,22 +162,27 @@ fn restriction_warnings(certificate: &str) -> impl Iterator<Item = String> + use
 }
 
 /// The warning for a CA whose CRL is past its `nextUpdate`.
-pub fn outdated_warning(revocations: &Revocations, now_s: i64) -> Option<String> {
-    let deadline = time_text(revocations.deadline_s().filter(|_| revocations.is_outdated(now_s))?);
+pub fn outdated_warning(lineage: &CaLineage<'_>, now_s: i64) -> Option<String> {
+    let deadline = time_text(lineage.deadline_s().filter(|_| lineage.is_outdated(now_s))?);
     Some(format!(
         "the nextUpdate of a CRL passed at {deadline}, so the CA provisions no certificates until a newer list is \
          stored; registered certificates keep working"
     ))
 }
 
-/// Converts what the CRLs of a CA have stored.
-pub fn revocation_summary(revocations: &Revocations, now_s: i64) -> pb::RevocationSummary {
-    pb::RevocationSummary {
-        revoked_count: u32::try_from(revocations.revoked_count()).unwrap_or(u32::MAX),
-        held_count: u32::try_from(revocations.held_count()).unwrap_or(u32::MAX),
-        next_update_time: revocations.deadline_s().map(time),
-        outdated: revocations.is_outdated(now_s),
-    }
+/// Converts what the CRLs of a CA have stored. `None` if no list applies to the CA.
+pub fn revocation_summary(
+    table: &RevocationTable,
+    key: &[u8; 32],
+    now_s: i64,
+) -> Option<pb::RevocationSummary> {
+    let (own, lineage) = (table.revocations_of(key), table.lineage(key));
+    (!own.is_empty() || lineage.has_complete_list()).then(|| pb::RevocationSummary {
+        revoked_count: u32::try_from(own.revoked_count()).unwrap_or(u32::MAX),
+        held_count: u32::try_from(own.held_count()).unwrap_or(u32::MAX),
+        next_update_time: lineage.deadline_s().map(time),
+        outdated: lineage.is_outdated(now_s),
+    })
 }
 
 /// A time from a certificate or CRL, in RFC 3339 format.

@@ -23,7 +23,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
 use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb};
-use super::authority::{authority, entry_to_pb};
+use super::authority::authority;
 use super::rule::{rule, rules_of_request};
 use super::settings::{
     limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
@@ -33,7 +33,7 @@ use crate::api::credential::read_certificate;
 use crate::api::validate::FieldViolation;
 use pb::authority_list::Entry;
 use rookery_engine::clock;
-use rookery_engine::domain::authority::{AUTHORITIES_MAX, Authority};
+use rookery_engine::domain::authority::AUTHORITIES_MAX;
 use rookery_engine::domain::device_type::DeviceType;
 
 /// A placeholder hash for dry runs, in which clients need not hash passwords. It matches no password.
@@ -362,7 +362,7 @@ fn log_options(log: pb::LogOptions, folder_id: &FolderId) -> Result<LogOptions, 
 pub fn registry_to_pb(
     registry: &Registry,
     rules: &[Rule],
-    authorities: &[Authority],
+    authorities: Vec<Entry>,
     access_labels: Vec<String>,
     omits_passwords: bool,
     credentials: Credentials,
@@ -397,8 +397,7 @@ pub fn registry_to_pb(
         strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
         sessions_per_device: Some(registry.attributes.sessions.sessions_per_device).filter(|max| *max > 0),
-        authorities: (!authorities.is_empty())
-            .then(|| pb::AuthorityList { authorities: authorities.iter().map(entry_to_pb).collect() }),
+        authorities: (!authorities.is_empty()).then_some(pb::AuthorityList { authorities }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };
     pb::FleetObject { object: Some(Object::Registry(registry)) }

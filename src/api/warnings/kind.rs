@@ -19,6 +19,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::ANONYMOUS_REJECTED,
     &WarningKind::MEMORY_PRESSURE,
     &WarningKind::LIMIT_REACHED,
+    &WarningKind::AUTHORITY_REVOKED,
     &WarningKind::CERTIFICATES_EXPIRING,
     &WarningKind::CRL_EXPIRING,
     &WarningKind::AUTHORITY_EXPIRING,
@@ -28,6 +29,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::QUOTAS_DIFFER,
     &WarningKind::DRAIN_RATE_TOO_LOW,
     &WarningKind::ANONYMOUS_ACCESS_DIFFERS,
+    &WarningKind::AUTHORITY_UNDECIDED,
     &WarningKind::AUTHORITY_LENIENT,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
@@ -74,7 +76,7 @@ impl WarningKind {
         ],
     };
 
-    /// A CRL of a registry's CA is outdated, or in the last tenth of its validity.
+    /// A CRL of a registry's CA is outdated, or its successor should have been stored by now.
     pub const CRL_EXPIRING: Self = Self {
         code: "crl_expiring",
         english: [
@@ -84,6 +86,32 @@ impl WarningKind {
         russian: [
             "Истекающий список отзыва",
             "Загрузите актуальный CRL командой `rookery registry authority revoke`. С устаревшим списком УЦ не регистрирует новые сертификаты.",
+        ],
+    };
+
+    /// A stored CRL revokes a CA that is not locked out.
+    pub const AUTHORITY_REVOKED: Self = Self {
+        code: "authority_revoked",
+        english: [
+            "Revoked CA",
+            "The CA provisions nothing, but its registered certificates still connect. If its key was stolen, run `rookery registry authority lock-out`. Otherwise remove the CA.",
+        ],
+        russian: [
+            "Отозванный УЦ",
+            "УЦ не регистрирует новые сертификаты, но уже зарегистрированные подключаются. Если его ключ украден, выполните `rookery registry authority lock-out`. Иначе удалите УЦ.",
+        ],
+    };
+
+    /// Two CAs of a registry have the same subject, and nobody has said whether they are related.
+    pub const AUTHORITY_UNDECIDED: Self = Self {
+        code: "authority_undecided",
+        english: [
+            "CAs with the same subject",
+            "Run `rookery registry authority link` with --continues or --unrelated. Until then, the CRLs of one CA do not cover the other.",
+        ],
+        russian: [
+            "УЦ с одинаковым именем",
+            "Выполните `rookery registry authority link` с --continues или --unrelated. До тех пор CRL одного УЦ не действуют на другой.",
         ],
     };
 

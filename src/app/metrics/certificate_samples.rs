@@ -1,11 +1,12 @@
-//! Metrics about the expiry of device certificates, CAs and CRLs.
+//! Metrics about the expiry and revocation of device certificates, CAs and CRLs.
 
+use rookery_engine::actors::revoking_issuer::is_authority_revoked;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::observe::metrics::{Family, SampleValue};
 
 /// Names and help, in the order of the values in [`families`].
-const GAUGES: [(&str, &str); 6] = [
+const GAUGES: [(&str, &str); 7] = [
     (
         "rookery_registry_certificates_expiring",
         "Enabled devices of a `registry` whose certificate in use expires soon or has recently expired",
@@ -20,7 +21,7 @@ const GAUGES: [(&str, &str); 6] = [
     ),
     (
         "rookery_registry_crls_expiring",
-        "CAs of a `registry` with a CRL that is outdated, or in the last tenth of its validity",
+        "CAs of a `registry` with a CRL that is outdated, or whose successor is late",
     ),
     (
         "rookery_registry_crl_next_update_timestamp_seconds",
@@ -30,27 +31,30 @@ const GAUGES: [(&str, &str); 6] = [
         "rookery_registry_authorities_expiring",
         "Strict CAs of a `registry` that expire within 30 days or have expired",
     ),
+    (
+        "rookery_registry_authorities_revoked",
+        "CAs of a `registry` that a stored CRL revokes, and that are not locked out",
+    ),
 ];
 
 /// The series of the first `registries_max` registries.
-pub fn families(catalog: &Catalog, registries_max: usize) -> [Family; 6] {
+pub fn families(catalog: &Catalog, registries_max: usize) -> [Family; 7] {
     let now = clock::now();
     let now_s = now.seconds().cast_signed();
     let mut families = GAUGES.map(|(name, help)| Family { name, help, values: Vec::new() });
     for registry in catalog.all_registries().take(registries_max) {
-        let authorities = catalog.authorities_of(&registry.id);
-        let lists = || {
-            authorities
-                .iter()
-                .filter_map(|it| Some(&catalog.revocations().of_key(&it.key_digest)?.revocations))
-        };
+        let table = catalog.revocations();
+        let authorities =
+            || catalog.authorities_of(&registry.id).iter().filter(|it| !table.is_locked_out(&it.key_digest));
+        let lists = || authorities().map(|it| table.lineage(&it.key_digest));
         let values = [
             catalog.expiring_certificate_count(registry, now),
             catalog.next_certificate_expiry_s(registry, now).unwrap_or(0),
             u64::from(registry.attributes.sessions.reject_expired_certificates),
             lists().filter(|it| it.is_expiring(now_s)).count() as u64,
             lists().filter_map(|it| it.deadline_s()).min().map_or(0, |it| it.max(0).cast_unsigned()),
-            authorities.iter().filter_map(|it| it.near_expiry_s(now_s)).count() as u64,
+            authorities().filter_map(|it| it.near_expiry_s(now_s)).count() as u64,
+            authorities().filter(|it| is_authority_revoked(catalog, table, it)).count() as u64,
         ];
         for (family, value) in families.iter_mut().zip(values) {
             family

@@ -27,9 +27,20 @@ pub enum AuthorityCommand {
     /// Store a CA's certificate revocation list (CRL), and disconnect the listed certificates
     #[command(after_help = "Example:\n  \
         rookery registry authority revoke factory --registry-name plant-7 --crl-file factory.crl\n\n\
-        Rookery fetches no lists, so run this again before the list's nextUpdate.")]
+        Rookery fetches no lists, so run this again before the list's nextUpdate. The exit code is 1 if the list \
+        is stored, but names certificates of a CA with the same subject that `authority link` has not decided about.")]
     Revoke(RevokeArguments),
-    /// Delete all revocations of a CA, so that its certificates can connect again. Requires the global admin role
+    /// Say whether a CA continues another one with the same subject. Requires the global admin role
+    #[command(group = clap::ArgGroup::new("decision").args(["continues", "unrelated"]).required(true))]
+    Link(LinkArguments),
+    /// Reject and disconnect every certificate that a CA has signed. Requires the global admin role
+    #[command(after_help = "Example:\n  \
+        rookery registry authority lock-out factory --registry-name plant-7 --dry-run\n\n\
+        The lock-out applies in all registries and broker namespaces, and outlasts the removal of the CA. To lock out \
+        a removed CA, add it again first.")]
+    LockOut(LockOutArguments),
+    /// Delete all revocations of a CA and end its lock-out, so that its certificates can connect again. Requires the
+    /// global admin role
     ClearRevocations {
         /// CA name
         name: String,
@@ -76,12 +87,54 @@ pub struct NewAuthority {
     /// The CA's certificate revocation list (PEM or DER), to store with the CA; `-` reads standard input
     #[arg(long, value_name = "PATH")]
     pub crl_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub namesake: NamesakeDecision,
     /// Labels for the devices that provisioning creates
     #[arg(long, value_name = "KEY=VALUE,...", value_delimiter = ',')]
     pub labels: Vec<String>,
     /// Maximum number of devices to provision per minute [default: 6000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub per_minute: Option<u32>,
+}
+
+/// How a CA relates to the registry's other CAs with the same subject.
+#[derive(Args, Clone, Debug)]
+pub struct NamesakeDecision {
+    /// The CA with the same subject whose key this one replaces. The CRLs of either key then cover both
+    #[arg(long, value_name = "CA", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub continues: Option<String>,
+    /// The CA continues no other CA, although one may have the same subject
+    #[arg(long, conflicts_with = "continues")]
+    pub unrelated: bool,
+}
+
+/// Arguments of `registry authority link`.
+#[derive(Args, Clone, Debug)]
+pub struct LinkArguments {
+    /// CA name
+    pub name: String,
+    #[command(flatten)]
+    pub owner: ParentRegistry,
+    #[command(flatten)]
+    pub namesake: NamesakeDecision,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Arguments of `registry authority lock-out`.
+#[derive(Args, Clone, Debug)]
+pub struct LockOutArguments {
+    /// CA name
+    pub name: String,
+    #[command(flatten)]
+    pub owner: ParentRegistry,
+    /// Count the affected devices, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// End the lock-out. The CA's CRLs stay in force
+    #[arg(long)]
+    pub undo: bool,
 }
 
 /// Arguments of `registry authority revoke`.
@@ -91,7 +144,7 @@ pub struct RevokeArguments {
     pub name: String,
     #[command(flatten)]
     pub owner: ParentRegistry,
-    /// One or more lists that the CA has signed (PEM or DER, up to 3 MiB); `-` reads standard input
+    /// One or more complete or delta lists that the CA has signed (PEM or DER, up to 3 MiB); `-` reads standard input
     #[arg(long, value_name = "PATH")]
     pub crl_file: PathBuf,
     /// Show what would change, and change nothing

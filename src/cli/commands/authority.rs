@@ -1,6 +1,7 @@
 //! `rookery registry authority` and `rookery registry unblock`.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::Authority;
 use serde_json::json;
 
@@ -31,6 +32,8 @@ const COLUMNS: &[Column] = &[
     Column::new("REVOKED", "revoked_count").place(1),
     Column::new("ON HOLD", "held_count").place(5),
     Column::new("NEXT UPDATE", "next_update_time").place(1),
+    Column::new("CONTINUES", "continues").place(3),
+    Column::new("STATE", "state"),
 ];
 
 impl CommandContext {
@@ -45,6 +48,8 @@ impl CommandContext {
                 self.print_rows(COLUMNS, rows.collect::<Result<_, _>>()?)
             }
             AuthorityCommand::Revoke(arguments) => self.revoke(arguments).await,
+            AuthorityCommand::Link(arguments) => self.link_authority(arguments).await,
+            AuthorityCommand::LockOut(arguments) => self.lock_out(arguments).await,
             AuthorityCommand::ClearRevocations { name, owner } => {
                 if self.needs_approval() {
                     let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
@@ -81,8 +86,13 @@ impl CommandContext {
     }
 
     async fn add_authority(&mut self, arguments: &NewAuthority) -> Result<(), CliError> {
+        if arguments.namesake.continues.is_some() || arguments.namesake.unrelated {
+            self.client.require_feature(Feature::CA_LINKS).await?;
+        }
         let request = json!({
             "name": arguments.name,
+            "continues": arguments.namesake.continues.as_deref().unwrap_or_default(),
+            "unrelated": arguments.namesake.unrelated,
             "certificate": certificate::read(&arguments.certificate_file)?,
             "admit": arguments.admit,
             "renew_registered": arguments.renew_registered,
@@ -115,6 +125,13 @@ impl CommandContext {
         if self.format != Format::Text {
             return Ok(row);
         }
+        let state = match typed::<Authority>(authority)? {
+            Authority { locked_out: true, .. } => "locked out",
+            Authority { revoked: true, .. } => "revoked",
+            Authority { undecided_namesakes, .. } if !undecided_namesakes.is_empty() => "undecided",
+            _ => "active",
+        };
+        row.push("state", Value::Text(state.to_owned()));
         if let Some(labels @ Value::Object(pairs)) = row.get("labels") {
             let pairs: Vec<_> = pairs.iter().map(|(key, _)| format!("{key}={}", labels.text(key))).collect();
             row.replace("labels", Value::Text(pairs.join(", ")));

@@ -45,6 +45,9 @@ impl CommandContext {
             if fleet.objects.iter().any(Object::has_exceptions) {
                 self.client.require_feature(Feature::APPLY_EXCEPTIONS).await?;
             }
+            if fleet.objects.iter().any(Object::has_authority_link) {
+                self.client.require_feature(Feature::CA_LINKS).await?;
+            }
             if fleet.objects.iter().any(Object::has_auto_limit) {
                 self.client.require_feature(Feature::AUTO_QUEUES).await?;
             }

@@ -342,6 +342,8 @@ fn authorities(list: pb::AuthorityList) -> Field {
             text("name_pattern", authority.name_pattern),
             authority.renew_registered.map(|is_on| ("renew_registered".to_owned(), Value::Bool(is_on))),
             authority.strict.map(|is_on| ("strict".to_owned(), Value::Bool(is_on))),
+            text("continues", authority.continues),
+            authority.unrelated.then(|| ("unrelated".to_owned(), Value::Bool(true))),
             pairs("labels", Some(pb::Pairs { pairs: authority.labels })),
             per_minute.map(|number| ("per_minute".to_owned(), Value::Number(number.into()))),
             text("certificate", authority.certificate),

@@ -227,12 +227,14 @@ coded!(
         CertificateDates = "refused-certificate-dates",
         /// The certificate's signature algorithm is not supported.
         CertificateSignature = "refused-certificate-signature",
-        /// A CRL has revoked the certificate, or put it on hold.
+        /// A CRL has revoked the certificate or put it on hold, or its CA is locked out.
         CertificateRevoked = "refused-certificate-revoked",
         /// A strict CA signed the certificate, but not for a TLS client.
         CertificateUsage = "refused-certificate-usage",
         /// A strict CA signed the certificate, but the CA has expired or is not valid yet.
         AuthorityDates = "refused-authority-dates",
+        /// A trusted CA signed the certificate, but a CRL revokes that CA.
+        AuthorityRevoked = "refused-authority-revoked",
         /// A trusted CA signed the certificate, but the CA's CRL is outdated.
         CrlOutdated = "refused-crl-outdated",
         /// A different machine already has the name in the certificate.

@@ -8,12 +8,18 @@ fn serial(number: u8) -> SerialNumber {
 
 fn list(point: u8, this_update_s: i64, revoked: &[u8], held: &[u8]) -> RevocationList {
     RevocationList {
+        kind: CrlKind::PLAIN,
         distribution_point: [point; 16],
         this_update_s,
         next_update_s: Some(this_update_s + 100),
         revoked: revoked.iter().copied().map(serial).collect(),
         held: held.iter().copied().map(serial).collect(),
     }
+}
+
+fn delta(this_update_s: i64, revoked: &[u8], held: &[u8], released: &[u8]) -> RevocationList {
+    let kind = CrlKind::Delta { released: released.iter().copied().map(serial).collect() };
+    RevocationList { kind, ..list(0, this_update_s, revoked, held) }
 }
 
 /// Stores the lists one at a time, through their edits.
@@ -70,16 +76,111 @@ fn only_a_later_list_of_the_same_distribution_point_releases_a_hold() {
 }
 
 #[test]
-fn any_distribution_point_can_be_outdated() {
-    let current = [list(7, 1000, &[], &[])];
-    let state = stored(&[list(0, 0, &[], &[]), current[0].clone()]);
-    let status = |now_s| (state.is_expiring(now_s), state.is_outdated(now_s));
-    assert_eq!(
-        [90, 91, 100, 101].map(status),
-        [(false, false), (true, false), (true, false), (true, true)]
-    );
+fn a_delta_list_releases_only_what_it_removes_and_keeps_the_deadline() {
+    let complete = list(0, 10, &[1], &[2, 3]);
+    let state = stored(&[complete.clone(), delta(20, &[4], &[5], &[1, 2])]);
+    assert_eq!(rejected(&state), [1, 3, 4, 5]);
+    assert_eq!(state.validity(&[0; 16]), stored(&[complete]).validity(&[0; 16]));
+    assert_eq!(Revocations::default().merged(&state.lists(), true, 0), state);
 
-    let lifted = state.merged(&current, false, 1000);
-    assert_eq!((lifted.deadline_s(), lifted.is_expiring(5000)), (None, false));
-    assert_eq!(lifted.merged(&current, true, 1000).deadline_s(), Some(1100));
+    let alone = stored(&[delta(20, &[4], &[5], &[])]);
+    assert_eq!((rejected(&alone), alone.validity(&[0; 16])), (vec![4, 5], None));
+    assert_eq!(Revocations::default().merged(&alone.lists(), true, 0), alone);
+}
+
+#[test]
+fn a_repeated_or_late_list_undoes_no_later_one() {
+    let (complete, releasing) = (list(0, 10, &[], &[1]), delta(20, &[], &[2], &[1]));
+    for (next, expected) in [
+        (vec![complete.clone()], &[2][..]),
+        (vec![list(0, 15, &[], &[])], &[2]),
+        (vec![list(0, 20, &[], &[])], &[2]),
+        (vec![list(0, 30, &[], &[]), releasing.clone()], &[]),
+        (vec![delta(30, &[], &[1], &[]), releasing.clone()], &[1, 2]),
+        (vec![list(0, 30, &[], &[1]), delta(30, &[], &[], &[1])], &[1]),
+        (vec![delta(5, &[7], &[8], &[2])], &[2, 7]),
+    ] {
+        let lists = [vec![complete.clone(), releasing.clone()], next].concat();
+        assert_eq!(rejected(&stored(&lists)), expected, "{lists:?}");
+    }
+    let one_file = Revocations::default().merged(&[releasing.clone(), complete.clone()], true, 0);
+    assert_eq!(one_file, stored(&[complete.clone(), releasing.clone()]));
+    assert_eq!(one_file, stored(&[releasing.clone(), complete, releasing]));
+}
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 3600;
+const DAY: i64 = 86_400;
+
+/// A CA that publishes every `period_s`, with the manual's job.
+#[derive(Clone, Copy)]
+struct Schedule {
+    period_s: i64,
+    overlap_s: i64,
+    announces_successor: bool,
+}
+
+const AD_CS: Schedule =
+    Schedule { period_s: 7 * DAY, overlap_s: 12 * HOUR + 10 * MINUTE, announces_successor: true };
+const EJBCA: Schedule =
+    Schedule { period_s: DAY - 10 * MINUTE, overlap_s: 10 * MINUTE, announces_successor: false };
+/// With `auto_rebuild`.
+const VAULT: Schedule = Schedule { period_s: 60 * HOUR, overlap_s: 12 * HOUR, announces_successor: false };
+/// An operator who runs `gen-crl` in time.
+const EASY_RSA: Schedule = Schedule { period_s: 160 * DAY, overlap_s: 20 * DAY, announces_successor: false };
+
+impl Schedule {
+    /// How long before the deadline the first warning comes, within three periods. The CA publishes `lists` lists, and
+    /// the job runs until `job_ends_s`.
+    fn notice_s(self, lists: i64, job_ends_s: i64) -> Option<i64> {
+        let mut state = Revocations::default();
+        (0..3 * self.period_s / MINUTE).map(|minute| minute * MINUTE).find_map(|now_s| {
+            let validity = state.validity(&[0; 16]).copied().filter(|it| it.is_expiring(now_s));
+            // At the worst moment: each list appears just after a run.
+            if now_s % (5 * MINUTE) == 0 && now_s <= job_ends_s {
+                let this_update_s = ((now_s - 1).max(0) / self.period_s).min(lists - 1) * self.period_s;
+                let due_s = this_update_s + self.period_s;
+                let next_publish_s = self.announces_successor.then_some(due_s);
+                let newest = [RevocationList {
+                    kind: CrlKind::Complete { next_publish_s, has_delta: false },
+                    next_update_s: Some(due_s + self.overlap_s),
+                    ..list(0, this_update_s, &[], &[])
+                }];
+                state = state.merged(&newest, true, now_s);
+                state.postpone_warnings(&newest, now_s);
+            }
+            Some(validity?.deadline_s()? - now_s + MINUTE)
+        })
+    }
+}
+
+/// AD CS caused a warning for six hours every week, and EJBCA for two hours every day.
+#[test]
+fn a_punctual_ca_causes_no_warning() {
+    for schedule in [AD_CS, EJBCA, VAULT, EASY_RSA] {
+        assert_eq!(schedule.notice_s(3, i64::MAX), None);
+    }
+}
+
+#[test]
+fn a_stopped_job_or_a_late_ca_causes_a_warning() {
+    let stopped_job = [AD_CS, EJBCA, VAULT, EASY_RSA].map(|it| it.notice_s(3, HOUR));
+    assert_eq!(stopped_job, [610 * MINUTE, 144 * MINUTE, 432 * MINUTE, 18 * DAY].map(Some));
+    let late_ca = [AD_CS, EJBCA, VAULT, EASY_RSA].map(|it| it.notice_s(1, i64::MAX));
+    assert_eq!(late_ca, [610 * MINUTE, 0, 432 * MINUTE, 18 * DAY].map(Some));
+    let offline_root =
+        Schedule { period_s: 100 * DAY - 12 * HOUR, overlap_s: 12 * HOUR, announces_successor: true };
+    assert_eq!(offline_root.notice_s(1, i64::MAX), Some(10 * DAY));
+}
+
+#[test]
+fn repeating_a_daily_list_changes_nothing_before_its_last_hours() {
+    let daily = [RevocationList { next_update_s: Some(DAY), ..list(0, 0, &[], &[]) }];
+    let first = stored(&daily);
+    let is_changed = |now_s| {
+        let mut state = first.clone();
+        state.postpone_warnings(&daily, now_s);
+        state != first
+    };
+    assert_eq!([0, 21 * HOUR, 22 * HOUR].map(is_changed), [false, false, true]);
 }

@@ -81,6 +81,17 @@ impl Feature {
 }
 
 impl Feature {
+    /// Rejecting every certificate of a CA.
+    pub const CA_LOCK_OUTS: Self = Self::since(FORMAT_11, "lock-outs of CAs");
+    /// The decision whether a CA continues another one.
+    pub const CA_LINKS: Self = Self::since(FORMAT_11, "links between CAs");
+    /// The date of a delta list, which orders its holds among those of other lists.
+    pub const DELTA_CRLS: Self = Self::since(FORMAT_11, "delta CRLs");
+    /// Postponing the warning about a CRL's deadline while its CA is punctual.
+    pub const CRL_SCHEDULES: Self = Self::since(FORMAT_11, "postponed warnings about CRLs");
+}
+
+impl Feature {
     /// Pruning only the kinds of items that a fleet file lists.
     pub const PARTIAL_PRUNING: Self =
         Self::since(FORMAT_11, "fleet files that prune only some kinds of items");

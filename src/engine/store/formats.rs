@@ -8,9 +8,10 @@ use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{
-    Change, Command, IdentityChange, MailboxChange, MailboxStep, ProvisioningChange, UpdateBroker,
-    UpdateRegistry,
+    Ancestry, Change, Command, IdentityChange, MailboxChange, MailboxStep, ProvisioningChange,
+    RevocationChange, UpdateBroker, UpdateRegistry,
 };
+use crate::domain::revocation::RevocationEdit;
 use crate::domain::rollout::change::RolloutAction;
 use crate::domain::token::Role;
 
@@ -27,6 +28,7 @@ const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
     of_operator_role,
     of_over_quota,
     of_override,
+    of_revocations,
     of_settings,
     of_strictness,
 ];
@@ -116,6 +118,22 @@ fn of_apply(command: &Command) -> Option<Feature> {
         Command::ChangeOnboarding(_, ProvisioningChange::Block(_)) => Some(Feature::EXPORTED_REVOCATIONS),
         _ => None,
     }
+}
+
+/// The previous release would ignore a lock-out, a link and a postponed warning, and cannot decode a delta list's date.
+fn of_revocations(command: &Command) -> Option<Feature> {
+    let Command::ChangeRevocations(RevocationChange::Store(batch, _)) = command else { return None };
+    if batch.issuer.is_locked_out {
+        return Some(Feature::CA_LOCK_OUTS);
+    }
+    if batch.issuer.ancestry != Ancestry::Undecided {
+        return Some(Feature::CA_LINKS);
+    }
+    batch.edits.iter().find_map(|edit| match edit {
+        RevocationEdit::SetDeltaUpdate(..) => Some(Feature::DELTA_CRLS),
+        RevocationEdit::SetValidity(_, validity) => validity.quiet_until_s.map(|_| Feature::CRL_SCHEDULES),
+        RevocationEdit::Revoke(_) | RevocationEdit::Hold(..) | RevocationEdit::Release(..) => None,
+    })
 }
 
 /// The previous release would treat a call as a command, and deliver it later.

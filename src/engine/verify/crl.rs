@@ -10,7 +10,7 @@ use x509_parser::oid_registry::{
     OID_X509_EXT_ISSUER_ALT_NAME, OID_X509_EXT_ISSUER_DISTRIBUTION_POINT, OID_X509_EXT_REASON_CODE,
 };
 use x509_parser::prelude::{
-    CertificateRevocationList, ParsedExtension, ReasonCode, RevokedCertificate, X509Certificate,
+    ASN1Time, CertificateRevocationList, ParsedExtension, ReasonCode, RevokedCertificate, X509Certificate,
     X509Extension,
 };
 
@@ -18,9 +18,16 @@ use super::authority::check_signature;
 use super::certificate::outline;
 use super::signature::SignatureFault;
 use super::x509_names;
-use crate::domain::revocation::{DistributionPoint, IssuedSerial, IssuerHint, RevocationList, SerialNumber};
+use crate::domain::revocation::{
+    CrlKind, DistributionPoint, IssuedSerial, IssuerHint, RevocationList, SerialNumber,
+};
 use crate::input::crl::{self, CrlFileError};
 use crate::input::pem;
+
+/// The extension Freshest CRL, which points to a delta list.
+const FRESHEST_CRL: &str = "2.5.29.46";
+/// The extension Next CRL Publish of Active Directory Certificate Services.
+const NEXT_CRL_PUBLISH: &str = "1.3.6.1.4.1.311.21.4";
 
 /// Why CRLs cannot be stored for a CA.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,8 +51,6 @@ pub enum CrlError {
          {issuer:?} with the unsupported algorithm {algorithm})"
     )]
     UnsupportedSignature { authority: String, issuer: String, algorithm: String },
-    #[error("must be a complete CRL (got a delta CRL)")]
-    Delta,
     #[error(
         "must list only the CA's own certificates (got an indirect CRL, or one for attribute certificates)"
     )]
@@ -54,12 +59,11 @@ pub enum CrlError {
     CriticalExtension(String),
 }
 
-/// Reads the CRLs of a PEM or DER file, all of which the CA in the PEM text `authority` must have signed. Also returns
-/// the hint of the CA's name.
+/// Reads the CRLs of a PEM or DER file, all of which the CA in the PEM text `authority` must have signed.
 ///
 /// # Errors
 /// [`CrlError`] for the first list that is not accepted.
-pub fn read(authority: &str, content: &[u8]) -> Result<(IssuerHint, Vec<RevocationList>), CrlError> {
+pub fn read(authority: &str, content: &[u8]) -> Result<Vec<RevocationList>, CrlError> {
     let ders = pem::certificates(authority).map(|found| found.ders).unwrap_or_default();
     let (_, authority) = ders.first().and_then(|der| outline(der)).ok_or(CrlError::UnreadableAuthority)?;
     let read_one = |der: &Vec<u8>| {
@@ -67,8 +71,13 @@ pub fn read(authority: &str, content: &[u8]) -> Result<(IssuerHint, Vec<Revocati
         check_issuer(&list, &authority)?;
         contents(&list)
     };
-    let lists = crl::lists(content)?.iter().map(read_one).collect::<Result<_, _>>()?;
-    Ok((x509_names::hint(authority.subject()), lists))
+    crl::lists(content)?.iter().map(read_one).collect()
+}
+
+/// The hint of the name of the CA in a PEM text. CAs with the same hint are namesakes.
+pub fn subject_hint(authority: &str) -> Option<IssuerHint> {
+    let ders = pem::certificates(authority).ok()?.ders;
+    Some(x509_names::hint(outline(ders.first()?)?.1.subject()))
 }
 
 /// Reads a DER list without checking its signature, so that a fuzzer reaches the contents.
@@ -104,8 +113,10 @@ fn check_issuer(list: &CertificateRevocationList<'_>, ca: &X509Certificate<'_>) 
 }
 
 fn contents(list: &CertificateRevocationList<'_>) -> Result<RevocationList, CrlError> {
+    let (kind, distribution_point) = kind_and_scope(list.extensions())?;
     let mut found = RevocationList {
-        distribution_point: distribution_point(list.extensions())?,
+        kind,
+        distribution_point,
         this_update_s: list.last_update().timestamp(),
         next_update_s: list.next_update().map(|time| time.timestamp()),
         revoked: Vec::new(),
@@ -114,7 +125,11 @@ fn contents(list: &CertificateRevocationList<'_>) -> Result<RevocationList, CrlE
     for entry in list.iter_revoked_certificates() {
         let serial_number = SerialNumber::new(entry.raw_serial());
         match reason(entry)? {
-            ReasonCode::RemoveFromCRL => {}
+            ReasonCode::RemoveFromCRL => {
+                if let CrlKind::Delta { released } = &mut found.kind {
+                    released.push(serial_number);
+                }
+            }
             ReasonCode::CertificateHold => found.held.push(serial_number),
             _ => found.revoked.push(serial_number),
         }
@@ -122,14 +137,21 @@ fn contents(list: &CertificateRevocationList<'_>) -> Result<RevocationList, CrlE
     Ok(found)
 }
 
-/// Checks the extensions of a list, and returns its scope.
-fn distribution_point(extensions: &[X509Extension<'_>]) -> Result<DistributionPoint, CrlError> {
+/// Checks the extensions of a list, and returns its kind and its scope.
+fn kind_and_scope(extensions: &[X509Extension<'_>]) -> Result<(CrlKind, DistributionPoint), CrlError> {
     let harmless =
         [OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER, OID_X509_EXT_CRL_NUMBER, OID_X509_EXT_ISSUER_ALT_NAME];
     let mut point = DistributionPoint::default();
+    let (mut is_delta, mut has_delta, mut next_publish_s) = (false, false, None);
     for extension in extensions {
+        let oid = extension.oid.to_id_string();
         if extension.oid == OID_X509_EXT_DELTA_CRL_INDICATOR {
-            return Err(CrlError::Delta);
+            is_delta = true;
+        } else if oid == FRESHEST_CRL {
+            has_delta = true;
+        } else if oid == NEXT_CRL_PUBLISH {
+            // The time only postpones a warning, so an unreadable one does not fail the list.
+            next_publish_s = ASN1Time::from_der(extension.value).ok().map(|(_, time)| time.timestamp());
         } else if extension.oid == OID_X509_EXT_ISSUER_DISTRIBUTION_POINT {
             let ParsedExtension::IssuingDistributionPoint(scope) = extension.parsed_extension() else {
                 return Err(CrlError::Malformed);
@@ -139,10 +161,14 @@ fn distribution_point(extensions: &[X509Extension<'_>]) -> Result<DistributionPo
             }
             point.copy_from_slice(&Sha256::digest(extension.value)[..size_of::<DistributionPoint>()]);
         } else if extension.critical && !harmless.contains(&extension.oid) {
-            return Err(CrlError::CriticalExtension(extension.oid.to_id_string()));
+            return Err(CrlError::CriticalExtension(oid));
         }
     }
-    Ok(point)
+    let kind = match is_delta {
+        true => CrlKind::Delta { released: Vec::new() },
+        false => CrlKind::Complete { next_publish_s, has_delta },
+    };
+    Ok((kind, point))
 }
 
 /// Checks the extensions of an entry, and returns why its certificate is listed.
@@ -200,25 +226,30 @@ impl PresentedCertificate {
         match check_signature(authority, &self.der) {
             Ok(()) => Some(true),
             Err(SignatureFault::Invalid) => Some(false),
-            Err(SignatureFault::Unsupported) => names_key_of(&self.der, authority),
+            Err(SignatureFault::Unsupported) => {
+                Some(key_identifier(authority)? == self.authority_key_identifier()?)
+            }
         }
+    }
+
+    /// The [`key_identifier`] of the CA that the certificate names. Any certificate can name any key.
+    pub fn authority_key_identifier(&self) -> Option<Vec<u8>> {
+        let (_, certificate) = X509Certificate::from_der(&self.der).ok()?;
+        certificate.extensions().iter().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(named) => Some(named.key_identifier.as_ref()?.0.to_vec()),
+            _ => None,
+        })
     }
 }
 
-/// Whether a certificate's authority key identifier is the CA's subject key identifier; `None` if either is missing.
-fn names_key_of(der: &[u8], authority: &str) -> Option<bool> {
+/// The subject key identifier of the CA in a PEM text.
+pub fn key_identifier(authority: &str) -> Option<Vec<u8>> {
     let ders = pem::certificates(authority).ok()?.ders;
     let (_, authority) = X509Certificate::from_der(ders.first()?).ok()?;
-    let (_, certificate) = X509Certificate::from_der(der).ok()?;
-    let own = authority.extensions().iter().find_map(|it| match it.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0),
+    authority.extensions().iter().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
         _ => None,
-    })?;
-    let named = certificate.extensions().iter().find_map(|it| match it.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(named) => Some(named.key_identifier.as_ref()?.0),
-        _ => None,
-    })?;
-    Some(own == named)
+    })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ const REASON: u8 = 21;
 const DELTA: u8 = 27;
 const SCOPE: u8 = 28;
 const CERTIFICATE_ISSUER: u8 = 29;
+const FRESHEST: u8 = 46;
 const UNKNOWN: u8 = 99;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
@@ -74,7 +75,7 @@ fn signed(ca: &Ca, entries: &[Vec<u8>], extension: &[u8]) -> Vec<u8> {
 }
 
 fn lists(ca: &Ca, content: &[u8]) -> Result<Vec<RevocationList>, CrlError> {
-    read(&ca.pem(), content).map(|(_, lists)| lists)
+    read(&ca.pem(), content)
 }
 
 #[test]
@@ -87,17 +88,37 @@ fn the_reason_decides_what_an_entry_means() {
         entry(&[4], &reason(8)),
     ];
     let expected = RevocationList {
+        kind: CrlKind::PLAIN,
         distribution_point: [0; 16],
         this_update_s: 10,
         next_update_s: Some(20),
         revoked: vec![SerialNumber::new(&[0x80]), SerialNumber::new(&[0xfe])],
         held: vec![SerialNumber::new(&[3])],
     };
-    assert_eq!(lists(&ca, &signed(&ca, &entries, &[])), Ok(vec![expected]));
+    assert_eq!(lists(&ca, &signed(&ca, &entries, &[])), Ok(vec![expected.clone()]));
+    let delta =
+        RevocationList { kind: CrlKind::Delta { released: vec![SerialNumber::new(&[4])] }, ..expected };
+    assert_eq!(lists(&ca, &signed(&ca, &entries, &extension(DELTA, true, &[2, 1, 7]))), Ok(vec![delta]));
 }
 
 #[test]
-fn only_complete_and_direct_lists_are_accepted() {
+fn a_complete_list_can_announce_its_delta_list_and_its_successor() {
+    let ca = ca("factory");
+    let kind = |extension: Vec<u8>| lists(&ca, &signed(&ca, &[], &extension)).unwrap().remove(0).kind;
+    assert_eq!(
+        kind(extension(FRESHEST, false, &[0x30, 0])),
+        CrlKind::Complete { next_publish_s: None, has_delta: true }
+    );
+    let next_publish =
+        |time: &[u8]| kind(der(0x30, &[&[6, 9, 0x2b, 6, 1, 4, 1, 0x82, 0x37, 21, 4], &der(4, &[time])]));
+    for time in [der(0x17, &[b"700101000015Z"]), der(0x18, &[b"19700101000015Z"])] {
+        assert_eq!(next_publish(&time), CrlKind::Complete { next_publish_s: Some(15), has_delta: false });
+    }
+    assert_eq!(next_publish(&[5, 0]), CrlKind::PLAIN);
+}
+
+#[test]
+fn only_direct_lists_are_accepted() {
     let ca = ca("factory");
     let critical = || Err(CrlError::CriticalExtension("2.5.29.99".to_owned()));
     let of_list =
@@ -105,7 +126,6 @@ fn only_complete_and_direct_lists_are_accepted() {
     assert_eq!(of_list(extension(CRL_NUMBER, true, &[2, 1, 7])), Ok([0; 16]));
     assert_eq!(of_list(extension(UNKNOWN, false, &[5, 0])), Ok([0; 16]));
     assert_eq!(of_list(extension(UNKNOWN, true, &[5, 0])), critical());
-    assert_eq!(of_list(extension(DELTA, false, &[2, 1, 7])), Err(CrlError::Delta));
     let scope = |field: &[u8]| of_list(extension(SCOPE, true, &der(0x30, &[field])));
     let at = |url: &[u8]| scope(&der(0xa0, &[&der(0xa0, &[&der(0x86, &[url])])])).unwrap();
     assert!(at(b"urn:a") != at(b"urn:b") && at(b"urn:a") == at(b"urn:a"));

@@ -129,7 +129,7 @@ def kinds_of_certificates(stage):
     fleet, ca = factory(stage)
     # Of the same name, so that the signature alone tells them apart.
     rsa = authority(stage, ca.name, is_rsa=True)
-    fleet.trust(rsa, "older", admit="any", labels={"key": "rsa"})
+    fleet.trust(rsa, "older", admit="any", unrelated=True, labels={"key": "rsa"})
     certificates = [ca.issue("m-old", version=1), ca.issue("m-rsa", is_rsa=True), rsa.issue("m-under-rsa")]
     for certificate in certificates:
         fleet.connect(certificate)

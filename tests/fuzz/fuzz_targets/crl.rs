@@ -17,8 +17,26 @@ pub fn fuzz(input: &[u8]) {
         assert!(PresentedCertificate::of_der(input).is_some());
     }
     let found: Vec<_> = lists(input).iter().flatten().filter_map(|der| read_unverified(der).ok()).collect();
-    let stored = Revocations::default().merged(&found, true, 0);
+    let mut stored = Revocations::default().merged(&found, true, 0);
     assert!(found.iter().flat_map(|list| &list.revoked).all(|serial_number| stored.rejects(*serial_number)));
     assert_eq!(stored.merged(&found, true, 0), stored);
-    assert!(stored.is_expiring(0) || !stored.is_outdated(0));
+    // What an export has rebuilds the state.
+    assert_eq!(Revocations::default().merged(&stored.lists(), true, 0), stored);
+
+    let deltas: Vec<_> = found.iter().filter(|list| list.kind.is_delta()).cloned().collect();
+    assert_eq!(Revocations::default().merged(&deltas, true, 0).distribution_points().count(), 0);
+    let mut stepwise = Revocations::default();
+    for list in found.chunks(1) {
+        let (before, after) = (stepwise.clone(), stepwise.merged(list, true, 0));
+        after.edits_since(&before).for_each(|edit| stepwise.apply(edit));
+        assert_eq!(stepwise, after);
+    }
+    assert_eq!(stepwise.revoked_count(), stored.revoked_count());
+
+    for now_s in found.iter().flat_map(|list| list.next_update_s).chain([0]) {
+        stored.postpone_warnings(&found, now_s);
+        for validity in stored.distribution_points().filter_map(|point| stored.validity(point)) {
+            assert!(validity.is_expiring(now_s + 1) || !validity.is_outdated(now_s + 1));
+        }
+    }
 }

@@ -93,7 +93,7 @@ rookery.admin.v1.UsageService
   -: UpdateQuotas
   vREA: Get
 rookery.devices.v1.AuthorityService
-  -: Add ClearRevocations
+  -: Add ClearRevocations Link LockOut
   EA: Remove Revoke Unblock
   vREA: List
 rookery.devices.v1.CommandService

@@ -183,7 +183,8 @@ impl ApplyContext {
             Some(listed) => Box::pin(listed.load(put, &self.machine, &self.catalog, is_global_admin)).await?,
             None => Vec::new(),
         };
-        let result = Some(self.put(&command).await?);
+        let links = Box::pin(options.links.store(put, &self.machine, &self.catalog, is_global_admin)).await?;
+        let result = Some(links.add_to(self.put(&command).await?));
         Ok(AppliedPut { command, result, screening, loaded })
     }
 

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::{access_labels, revocations};
 use crate::api::access::decision::denied;
+use crate::api::convert::authority::entry_to_pb;
 use crate::api::convert::fleet::{
     Credentials, broker_to_pb, certificate_to_pb, device_to_pb, password_to_pb, registry_to_pb,
 };
@@ -116,10 +117,12 @@ impl ExportCursor {
                 let credentials = self.credentials(&Owner::Registry(registry.id.clone()));
                 let rules = self.catalog.rules(&registry.id);
                 let rules = rules.map_or(&[][..], |known| known.rules.list());
+                let (authorities, table) =
+                    (self.catalog.authorities_of(&registry.id), self.catalog.revocations());
                 self.ready.push_back(registry_to_pb(
                     &registry,
                     rules,
-                    self.catalog.authorities_of(&registry.id),
+                    authorities.iter().map(|it| entry_to_pb(it, authorities, table)).collect(),
                     access_labels::keys_of(&self.catalog, &registry.id),
                     self.without_passwords,
                     credentials,

@@ -4,6 +4,7 @@ use rookery_engine::domain::catalog::{Limit, Rejection, Resource};
 use rookery_engine::store::StoreError;
 use rookery_outputs::OutputError;
 
+use super::links::{self, CHANGED_LINKS};
 use super::revocations::{self, LOADED_REVOCATIONS};
 use crate::api::error::ApiError;
 
@@ -50,6 +51,9 @@ pub(super) fn field_of(error: &ApiError) -> &str {
     }
     if let ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS) = error {
         return revocations::FIELD;
+    }
+    if let ApiError::NeedsGlobalAdmin(CHANGED_LINKS) = error {
+        return links::FIELD;
     }
     if let ApiError::OtherFolder { .. } = error {
         return "id";

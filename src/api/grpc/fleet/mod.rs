@@ -7,6 +7,7 @@
 //! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
 //! move permissions. [`screening`] skips those that undo a deletion or change [`access_labels`]. [`prune`] selects what
 //! to remove, and [`revocations`] travel with an export. [`request`] reads one object.
+//! [`links`] stores which CA continues another.
 //! [`queue_limits`] rejects lower limits that would delete queued messages.
 
 mod access_labels;
@@ -17,6 +18,7 @@ mod defaults;
 mod export;
 mod failure;
 mod identities;
+mod links;
 mod outputs;
 mod prune;
 mod queue_limits;

@@ -7,6 +7,7 @@ use rookery_engine::store::fresh_id;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
 
+use super::links::ListedLinks;
 use super::prune;
 use super::revocations::PendingRevocations;
 use super::screening::ObjectOptions;
@@ -27,6 +28,7 @@ pub(super) fn read(
         generated_passwords: std::mem::take(&mut request.generated_passwords),
         restores_revoked: request.restore_revoked,
         prune_scope: request.prune_scope,
+        links: ListedLinks::of(&request),
         ..ObjectOptions::default()
     };
     let parts = parts(context, request);

@@ -10,13 +10,13 @@ use prost::Message as _;
 use rookery_engine::clock;
 use rookery_engine::domain::authority::Authority;
 use rookery_engine::domain::catalog::{
-    Catalog, Command, CrlUpload, IssuerRevocations, ProvisioningBlocks, ProvisioningChange, Put, PutChange,
-    PutEntity, Registry, Rejection, Resource,
+    Ancestry, Catalog, Command, CrlUpload, IssuerRevocations, ProvisioningBlocks, ProvisioningChange, Put,
+    PutChange, PutEntity, Registry, Rejection, Resource,
 };
 use rookery_engine::domain::hex;
 use rookery_engine::domain::id::{FolderId, RegistryId};
 use rookery_engine::domain::name::check_name;
-use rookery_engine::domain::revocation::{IssuerHint, RevocationList, SerialNumber};
+use rookery_engine::domain::revocation::{CrlKind, IssuerHint, RevocationList, SerialNumber};
 use rookery_engine::store::CatalogHandle;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -60,7 +60,11 @@ pub(super) fn export(catalog: &Catalog, registry: &Registry) -> Vec<pb::Revocati
         parts.push(pb::Revocations { name_dates, ..pb::Revocations::default() });
     }
     for stored in catalog.revocations().issuers().filter(|it| belongs_to(catalog, it, registry)) {
-        parts.extend(stored.revocations.lists().iter().flat_map(|list| list_to_pb(stored, list)));
+        let (issuer, lists) = (issuer_to_pb(stored), stored.revocations.lists());
+        parts.extend(lists.iter().flat_map(|list| list_to_pb(&issuer, list)));
+        let is_needed = stored.issuer.is_locked_out
+            || catalog.revocations().lineage(&stored.issuer.key_digest).is_linked();
+        parts.extend((lists.is_empty() && is_needed).then_some(issuer));
     }
     parts
 }
@@ -82,14 +86,26 @@ fn belongs_to(catalog: &Catalog, stored: &IssuerRevocations, registry: &Registry
     holder.is_some_and(|it| it.id == registry.id)
 }
 
-fn list_to_pb(stored: &IssuerRevocations, list: &RevocationList) -> Vec<pb::Revocations> {
+fn issuer_to_pb(IssuerRevocations { issuer, .. }: &IssuerRevocations) -> pb::Revocations {
+    pb::Revocations {
+        authority: issuer.certificate.to_string(),
+        subjects: issuer.subjects.iter().map(|it| hex::encode(it)).collect(),
+        locked_out: issuer.is_locked_out,
+        continues_key: match issuer.ancestry {
+            Ancestry::Continues(predecessor) => hex::encode(&predecessor),
+            Ancestry::Undecided | Ancestry::Unrelated => String::new(),
+        },
+        ..pb::Revocations::default()
+    }
+}
+
+fn list_to_pb(issuer: &pb::Revocations, list: &RevocationList) -> Vec<pb::Revocations> {
     let empty = pb::Revocations {
-        authority: stored.issuer.certificate.to_string(),
-        subjects: stored.issuer.subjects.iter().map(|it| hex::encode(it)).collect(),
+        delta: list.kind.is_delta(),
         distribution_point: hex::encode(&list.distribution_point),
         this_update: time_text(list.this_update_s),
         next_update: list.next_update_s.map(time_text).unwrap_or_default(),
-        ..pb::Revocations::default()
+        ..issuer.clone()
     };
     let texts = |numbers: &[SerialNumber]| -> Vec<String> {
         let digits = numbers.iter().map(|it| if it.as_bytes().is_empty() { &[0][..] } else { it.as_bytes() });
@@ -115,6 +131,8 @@ struct ListedCrls {
     authority: Authority,
     subjects: Vec<IssuerHint>,
     lists: Vec<RevocationList>,
+    is_locked_out: bool,
+    continues: Option<[u8; 32]>,
 }
 
 /// Collects revocations until their registry arrives.
@@ -170,16 +188,29 @@ impl ListedRevocations {
             return Err(format!("subjects must have 1 to {SUBJECTS_MAX} entries"));
         }
         let subjects = part.subjects.iter().map(|it| bytes("subjects", it)).collect::<Result<_, _>>()?;
+        let crls = self.crls.entry(authority.key_digest).or_insert(ListedCrls {
+            authority,
+            subjects,
+            lists: Vec::new(),
+            is_locked_out: false,
+            continues: None,
+        });
+        crls.is_locked_out |= part.locked_out;
+        if !part.continues_key.is_empty() {
+            crls.continues = Some(bytes("continues_key", &part.continues_key)?);
+        }
+        if part.this_update.is_empty() && serial_numbers == 0 {
+            return Ok(());
+        }
         let next_update = Some(&part.next_update).filter(|it| !it.is_empty());
-        let list = RevocationList {
+        crls.lists.push(RevocationList {
+            kind: if part.delta { CrlKind::Delta { released: Vec::new() } } else { CrlKind::PLAIN },
             distribution_point: bytes("distribution_point", &part.distribution_point)?,
             this_update_s: seconds("this_update", &part.this_update)?,
             next_update_s: next_update.map(|it| seconds("next_update", it)).transpose()?,
             revoked: serial_numbers_of(&part.revoked_serial_numbers)?,
             held: serial_numbers_of(&part.held_serial_numbers)?,
-        };
-        let known = self.crls.entry(authority.key_digest);
-        known.or_insert(ListedCrls { authority, subjects, lists: Vec::new() }).lists.push(list);
+        });
         Ok(())
     }
 
@@ -196,11 +227,9 @@ impl ListedRevocations {
         let view = target.read(Catalog::clone);
         let planned = view.plan_put(put)?.into_result();
         let (registry, is_new) = (RegistryId::new(planned.id.as_str()), planned.change == PutChange::Created);
-        let listed_keys = authorities.iter().flat_map(|it| &it.list).map(|it| it.key_digest);
         let held = view.authorities_of(&registry);
-        let new_keys: Vec<_> =
-            listed_keys.filter(|key| held.iter().all(|it| it.key_digest != *key)).collect();
-        if !is_new && new_keys.is_empty() {
+        let is_held = |key: &[u8; 32]| held.iter().any(|it| it.key_digest == *key);
+        if !is_new && authorities.iter().flat_map(|it| &it.list).all(|it| is_held(&it.key_digest)) {
             return Ok(Vec::new());
         }
         // They are not signed, and a CRL rejects certificates in every folder.
@@ -214,15 +243,18 @@ impl ListedRevocations {
             cluster.until_writable(&command).await?;
             target.make(&command).await?;
         }
-        let mut serial_numbers = 0;
-        for crls in self.crls.iter().filter(|(key, _)| is_new || new_keys.contains(*key)).map(|(_, it)| it) {
-            crls.store(&registry, folder_id, target).await?;
+        let (mut serial_numbers, mut locked_out) = (0, 0);
+        // This includes removed CAs, whose lists, links and lock-outs still apply to registered certificates.
+        for crls in self.crls.values().filter(|it| !is_held(&it.authority.key_digest)) {
+            crls.store(&registry, folder_id, target, cluster).await?;
+            locked_out += usize::from(crls.is_locked_out);
             serial_numbers += crls.lists.iter().map(|it| it.revoked.len() + it.held.len()).sum::<usize>();
         }
         for (what, count) in [
             ("revoked serial numbers", serial_numbers),
             ("revoked certificates", certificates.len()),
             ("blocked names", names.len()),
+            ("locked-out CAs", locked_out),
         ] {
             details.extend((count > 0).then(|| format!("{what}: {count}")));
         }
@@ -248,17 +280,17 @@ impl ListedCrls {
         registry: &RegistryId,
         folder: &FolderId,
         target: &PutTarget,
+        cluster: &CatalogHandle,
     ) -> Result<(), ApiError> {
         for subject in &self.subjects {
-            let upload = CrlUpload {
-                registry: registry.clone(),
-                authority: self.authority.clone(),
-                adds_authority: false,
-                subject: *subject,
-                lists: self.lists.clone(),
-                has_deadline: true,
-            };
             let (table, folder) = (target.read(|it| it.revocations().clone()), folder.clone());
+            let is_undecided = table.ancestry(&self.authority.key_digest) == Ancestry::Undecided;
+            let upload = CrlUpload {
+                lists: self.lists.clone(),
+                is_locked_out: self.is_locked_out.then_some(true),
+                ancestry: self.continues.filter(|_| is_undecided).map(Ancestry::Continues),
+                ..CrlUpload::new(registry.clone(), self.authority.clone(), *subject)
+            };
             let now_s = clock::now().seconds().cast_signed();
             let planning = tokio::task::spawn_blocking(move || table.plan(&upload, folder, now_s));
             // Only a shutdown cancels the task.
@@ -267,7 +299,9 @@ impl ListedCrls {
                 name: registry.as_str().into(),
             };
             for change in planning.await.map_err(|_| interrupted())??.changes {
-                target.make(&Command::ChangeRevocations(change)).await?;
+                let command = Command::ChangeRevocations(change);
+                cluster.until_writable(&command).await?;
+                target.make(&command).await?;
             }
         }
         Ok(())

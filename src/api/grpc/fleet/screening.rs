@@ -6,6 +6,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::access_labels::{self, SkippedLabel};
+use super::links::ListedLinks;
 use super::revocations::ListedRevocations;
 use crate::api::revivals::RemovedItems;
 use crate::api::validate::FieldViolation;
@@ -37,6 +38,7 @@ pub(super) struct ObjectOptions {
     pub prune_scope: Option<pb::PruneScope>,
     /// The revocations that preceded a registry.
     pub revocations: Option<Box<ListedRevocations>>,
+    pub links: ListedLinks,
 }
 
 /// The result of checking one object.

@@ -49,6 +49,7 @@ pub async fn list(
             clients::add_queue(&mut warnings, *owner, report);
         }
         let mut notices = WarningSet::new(&catalog, &query);
+        certificates::add_undecided_authorities(&mut notices, &catalog);
         certificates::add_lenient_authorities(&mut notices, &catalog);
         anonymous::add_differences(&mut notices, &responses);
         for (node, found) in responses {

@@ -19,7 +19,7 @@ use crate::arguments::authority::ADMIT;
 use crate::tree::location::{FileErrors, Path};
 use crate::tree::node::{Content, Fields, Node};
 
-const AUTHORITY_KEYS: [&str; 9] = [
+const AUTHORITY_KEYS: [&str; 11] = [
     "name",
     "certificate",
     "admit",
@@ -29,6 +29,8 @@ const AUTHORITY_KEYS: [&str; 9] = [
     "name_pattern",
     "renew_registered",
     "strict",
+    "continues",
+    "unrelated",
 ];
 const CERTIFICATE_KEYS: [&str; 2] = ["file", "pem"];
 
@@ -89,6 +91,9 @@ impl FleetFile {
         let name_pattern = value(&mut fields, "name_pattern", path, errors, |text| {
             check_pattern(text).map(|()| text.to_owned())
         });
+        let continues =
+            value(&mut fields, "continues", path, errors, |name| check_name(name).map(|()| name.to_owned()));
+        let unrelated = self.flag(&mut fields, "unrelated", path);
         let renew_registered = self.flag(&mut fields, "renew_registered", path);
         let strict = self.flag(&mut fields, "strict", path);
         let labels = fields.take("labels").map(|node| self.labels(node, &Path::Key(path, "labels")));
@@ -102,6 +107,8 @@ impl FleetFile {
             name_pattern: name_pattern.unwrap_or_default(),
             renew_registered,
             strict,
+            continues: continues.unwrap_or_default(),
+            unrelated: unrelated.unwrap_or_default(),
         }
     }
 }

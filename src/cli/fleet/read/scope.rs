@@ -55,6 +55,13 @@ impl Object {
         matches!(self.message.other(), Some(Message::Registry(it)) if it.sessions_per_device() > 0)
     }
 
+    /// Whether a CA of the object has `continues` or `unrelated`.
+    pub fn has_authority_link(&self) -> bool {
+        let Some(Message::Registry(registry)) = self.message.other() else { return false };
+        let mut entries = registry.authorities.iter().flat_map(|it| &it.authorities);
+        entries.any(|it| it.unrelated || !it.continues.is_empty())
+    }
+
     /// Whether the object keeps labels, or is restored by name.
     pub fn has_exceptions(&self) -> bool {
         let Some(Message::Registry(registry)) = self.message.other() else { return self.restores_revoked };

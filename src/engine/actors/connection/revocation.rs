@@ -19,11 +19,16 @@ impl ConnectionActor {
     /// behind when it authenticated the client.
     pub(super) fn late_revocation(&self) -> Option<LoginRefusal> {
         let claimed = self.link.certificate_serial.get()?;
-        let if_listed = |it: &Catalog| it.revocations().may_reject(claimed).then(|| it.revocations().clone());
+        let Phase::Connecting(connecting) = &self.phase else { return None };
+        let identity = connecting.identity.as_ref();
+        let cleared = identity.map(|it| it.cleared_keys).unwrap_or_default();
+        self.link.cleared_keys.set(cleared);
+        let if_listed = |it: &Catalog| {
+            it.revocations().rejected_signers(claimed).needs_check(cleared).then(|| it.revocations().clone())
+        };
         let table = self.environment.catalog.read(if_listed)?;
         let certificate = PresentedCertificate::of_der(self.link.transport.borrow().certificate()?)?;
         revoking_issuer(&table, &certificate)?;
-        let Phase::Connecting(connecting) = &self.phase else { return None };
-        Some(LoginRefusal::revoked(connecting.identity.as_ref().map(|it| it.principal.id())))
+        Some(LoginRefusal::revoked(identity.map(|it| it.principal.id())))
     }
 }

@@ -25,8 +25,8 @@ use crate::actors::session::provisioner::Provisioner;
 use crate::actors::session::revoked::{REVOKED, RevocationChecker};
 use crate::actors::shard::buffer::AnonymousEligibility;
 use crate::clock;
-use crate::domain::catalog::Catalog;
 use crate::domain::catalog::admission::{self, NotAdmitted};
+use crate::domain::catalog::{Catalog, KeySetDigest};
 use crate::domain::connection_event::Refusal;
 use crate::domain::credential::{CertificateDigest, CredentialReference, Fingerprint, Password};
 use crate::domain::id::{DeviceId, PasswordId, TokenId};
@@ -104,11 +104,19 @@ pub struct ClientIdentity {
     pub credential: CredentialReference,
     /// When the connection must close because its certificate has expired.
     pub certificate_deadline: Option<Timestamp>,
+    /// The keys of revoking CAs that were found not to have signed the client's certificate.
+    pub cleared_keys: KeySetDigest,
 }
 
 impl ClientIdentity {
     fn new(principal: Principal, login: LoginMethod, credential: CredentialReference) -> Self {
-        Self { principal, login, credential, certificate_deadline: None }
+        Self {
+            principal,
+            login,
+            credential,
+            certificate_deadline: None,
+            cleared_keys: KeySetDigest::default(),
+        }
     }
 
     /// The connected device; `None` for a live view that only uses a device's permissions.

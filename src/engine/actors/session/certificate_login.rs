@@ -10,6 +10,7 @@ use super::authenticator::{
 use super::provisioner::ProvisioningRefusal;
 use super::revoked::RevocationStatus;
 use crate::clock;
+use crate::domain::catalog::KeySetDigest;
 use crate::domain::connection_event::Refusal;
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::DeviceId;
@@ -37,7 +38,10 @@ impl Authenticator {
             // A hold may just have been released.
             this.catch_up().await?;
             match this.revocations.check(listed).await {
-                RevocationStatus::Accepted => this.by_unrevoked(attempt).decision().await,
+                RevocationStatus::Accepted(cleared_keys) => {
+                    let identity = this.by_unrevoked(attempt).decision().await?;
+                    Ok(ClientIdentity { cleared_keys, ..identity })
+                }
                 RevocationStatus::Revoked(named) => {
                     let owner =
                         this.catalog.read(|catalog| catalog.by_certificate(&attempt.certificate.digest));
@@ -93,18 +97,19 @@ impl Authenticator {
             login: LoginMethod::Certificate(owner.fingerprint),
             credential: CredentialReference::Certificate(digest),
             certificate_deadline: disconnects_expired.then_some(expired_at),
+            cleared_keys: KeySetDigest::default(),
         })
     }
 
-    /// Tries to provision an unknown certificate through a trusted CA. On failure, catches up and retries once.
+    /// Tries to provision an unknown certificate through a trusted CA.
     async fn by_authority(self, attempt: CertificateAttempt, der: Arc<[u8]>) -> LoginDecision {
         let (digest, address) = (attempt.certificate.digest, attempt.peer.ip());
         let is_known = || self.catalog.read(|catalog| catalog.by_certificate(&digest).is_some());
-        let mut result = self.provisioner.provision(&der, address).await;
-        if result.is_err() {
-            self.catch_up().await?;
-            result = if is_known() { Ok(()) } else { self.provisioner.provision(&der, address).await };
-        }
+        // The state machine verifies no signatures, so only this node can tell that a stored list revokes the CA.
+        self.catch_up().await?;
+        let result = if is_known() { Ok(()) } else { self.provisioner.provision(&der, address).await };
+        // Another connection may have registered the certificate meanwhile.
+        let result = result.or_else(|refusal| if is_known() { Ok(()) } else { Err(refusal) });
         let Err(ProvisioningRefusal { why, reason, device }) = result else {
             return self.by_registered(&attempt);
         };

@@ -475,6 +475,7 @@ fn remedy(refusal: &LoginRefusal) -> Option<&'static str> {
         _ if refusal.why == Refusal::AuthorityDates => {
             Some("renew the CA certificate, or check the clock of the server")
         }
+        _ if refusal.why == Refusal::AuthorityRevoked => Some("issue a certificate from another CA"),
         _ if refusal.why == Refusal::CrlOutdated => {
             Some("store a current CRL (`rookery registry authority revoke`)")
         }

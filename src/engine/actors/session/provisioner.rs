@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
+use crate::actors::revoking_issuer::is_authority_revoked;
 use crate::actors::session::revoked::REVOKED;
 use crate::actors::session::signer::{candidates, signer};
 use crate::clock;
@@ -230,6 +231,10 @@ fn checked(
     let now = clock::now();
     let name = authority.naming.device_name(&facts.fields);
     let device = name.as_ref().ok().and_then(|name| Some(catalog.device_by_name(registry, name)?.id.clone()));
+    if is_authority_revoked(catalog, catalog.revocations(), authority) {
+        let refusal = ProvisioningRefusal::new(Refusal::AuthorityRevoked, "its CA is revoked");
+        return Err(ProvisioningRefusal { device, ..refusal });
+    }
     if let Err(refusal) = check_validity(authority, facts, der, now.seconds().cast_signed()) {
         return Err(ProvisioningRefusal { device, ..refusal });
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use crate::actors::revoking_issuer::revoking_issuer;
-use crate::domain::catalog::{Catalog, CrlIssuer};
+use crate::domain::catalog::{Catalog, CrlIssuer, KeySetDigest};
 use crate::store::CatalogHandle;
 use crate::verify::authority::CertificateFacts;
 use crate::verify::crl::PresentedCertificate;
@@ -22,7 +22,8 @@ const VERIFYING_MAX: usize = 2;
 /// The result of [`RevocationChecker::check`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RevocationStatus {
-    Accepted,
+    /// Has the keys that were found not to have signed the certificate.
+    Accepted(KeySetDigest),
     /// Has the ID of the device that the certificate names, if the device exists.
     Revoked(Option<String>),
     /// The check has failed.
@@ -41,7 +42,7 @@ impl RevocationChecker {
         Self { catalog, verifying: Arc::new(Semaphore::new(VERIFYING_MAX)) }
     }
 
-    /// Whether a CRL lists the certificate's issuer and serial number, so that [`Self::check`] is needed.
+    /// Whether a CRL or a lock-out matches the certificate's issuer and serial number, so that [`Self::check`] is needed.
     pub fn is_listed(&self, certificate: &PresentedCertificate) -> bool {
         self.catalog.read(|catalog| catalog.revocations().may_reject(certificate.claimed))
     }
@@ -53,7 +54,9 @@ impl RevocationChecker {
             let _verifying = permit;
             match revoking_issuer(catalog.revocations(), &certificate) {
                 Some(issuer) => RevocationStatus::Revoked(named_device(&catalog, issuer, &certificate)),
-                None => RevocationStatus::Accepted,
+                None => RevocationStatus::Accepted(
+                    catalog.revocations().rejected_signers(certificate.claimed).digest(),
+                ),
             }
         });
         checking.await.unwrap_or(RevocationStatus::Unknown)

@@ -10,6 +10,7 @@ use super::waiters::{ConnectionWork, CreditClaim};
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;
+use crate::domain::catalog::KeySetDigest;
 use crate::domain::revocation::IssuedSerial;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
@@ -125,6 +126,8 @@ pub struct Link {
     pub tap: RefCell<Option<Box<ConnectionTap>>>,
     /// Set from the CONNECT on, if the client authenticates with its certificate.
     pub certificate_serial: Cell<Option<IssuedSerial>>,
+    /// The keys of revoking CAs that were found not to have signed that certificate.
+    pub cleared_keys: Cell<KeySetDigest>,
     /// Set for the connection of a device.
     pub publish_watcher: OnceCell<Rc<dyn PublishWatcher>>,
 }
@@ -160,6 +163,7 @@ impl Link {
             read_turn: Cell::new(ReadTurn::None),
             tap: RefCell::new(None),
             certificate_serial: Cell::new(None),
+            cleared_keys: Cell::default(),
             publish_watcher: OnceCell::new(),
         }
     }

@@ -79,11 +79,12 @@ pub use portable::PortableRecords;
 pub use provisioning::external::ExternalPlan;
 pub use provisioning::external_table::{ExternalOwner, ExternalRecord};
 pub use provisioning::identity_table::IdentityChange;
+pub use provisioning::lineage::{CaLineage, KeySetDigest, RejectedSigners};
 pub use provisioning::provisioning_table::{
     NameRecord, Provisioned, ProvisioningBlocks, ProvisioningChange, ProvisioningItem, PutAuthorities,
 };
 pub use provisioning::revocation_table::{
-    CrlIssuer, CrlUpload, IssuerRevocations, RevocationBatch, RevocationChange, RevocationPlan,
+    Ancestry, CrlIssuer, CrlUpload, IssuerRevocations, RevocationBatch, RevocationChange, RevocationPlan,
     RevocationTable,
 };
 pub use queries::certificate_order::CertificatePosition;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::sample;
 use crate::domain::authority::{Applicant, Authority};
-use crate::domain::catalog::tests::revocations::upload;
+use crate::domain::catalog::tests::revocations::{link, upload};
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, Command, CrlUpload, MailboxChange, MailboxStep, OpenSession,
     ProvisioningChange, RevocationChange, SpaceSettingsPatch, TokenCondition, UpdateDevice, UpdateRegistry,
@@ -13,7 +13,7 @@ use crate::domain::credential::{Certificate, Fingerprint};
 use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
 use crate::domain::device_naming::{FieldValues, NamingRule};
 use crate::domain::id::{DeviceId, OperationId, RegistryId, TokenId};
-use crate::domain::revocation::SerialNumber;
+use crate::domain::revocation::{CrlKind, SerialNumber};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::token::Role;
 use crate::store::wire;
@@ -155,16 +155,22 @@ fn revocations_read_back_and_so_does_every_state_on_the_way() {
     first.lists[0].held.push(SerialNumber::new(&[0xff; 30]));
     let mut releasing = upload("r1", []);
     (releasing.lists[0].this_update_s, releasing.lists[0].next_update_s) = (5, None);
+    let mut delta = upload("r1", [3000]);
+    (delta.lists[0].kind, delta.lists[0].this_update_s) = (CrlKind::Delta { released: Vec::new() }, 6);
+    let mut postponing = CrlUpload { postpones_warnings: true, ..upload("r1", []) };
+    (postponing.lists[0].this_update_s, postponing.lists[0].next_update_s) = (7, Some(100));
+    let decisions = [link(3, Some(2)), CrlUpload { is_locked_out: Some(true), ..link(4, None) }]
+        .map(|it| CrlUpload { registry: RegistryId::new("r1"), ..it });
     let (mut state, mut index) = (sample::state(), 200);
     let mut apply = |state: &mut Catalog, command: Command| {
-        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 10), 10).as_ref(), Ok(&command));
+        assert_eq!(sample::decode_up_to(wire::encode_command(&command, 11), 11).as_ref(), Ok(&command));
         index += 1;
         state.apply(index, command, &mut Vec::new()).unwrap();
         let mut bytes = Vec::new();
-        wire::write_snapshot(state, 10, &mut bytes).unwrap();
-        assert_eq!(wire::read_snapshot(&mut &bytes[..], 10).unwrap().0, *state, "after entry {index}");
+        wire::write_snapshot(state, 11, &mut bytes).unwrap();
+        assert_eq!(wire::read_snapshot(&mut &bytes[..], 11).unwrap().0, *state, "after entry {index}");
     };
-    for upload in [first, releasing] {
+    for upload in [first, releasing, delta, postponing].into_iter().chain(decisions) {
         for change in state.plan_revocations(&upload, 0).unwrap().changes {
             apply(&mut state, Command::ChangeRevocations(change));
         }

@@ -8,7 +8,7 @@ use rookery_proto::rookery::storage::v1 as pb;
 use super::provisioning::{authority_from_wire, authority_to_wire};
 use super::resource::digest;
 use super::{WireError, required};
-use crate::domain::catalog::{CrlIssuer, RevocationBatch, RevocationChange};
+use crate::domain::catalog::{Ancestry, CrlIssuer, RevocationBatch, RevocationChange};
 use crate::domain::id::{FolderId, RegistryId};
 use crate::domain::revocation::{CrlValidity, RevocationEdit, SerialNumber};
 use pb::revocation_change::{Step, Store};
@@ -25,9 +25,13 @@ fn edit_to_wire(edit: &RevocationEdit) -> pb::RevocationEdit {
         RevocationEdit::Hold(serial_number, point) => (point, Edit::Hold(digits(serial_number))),
         RevocationEdit::Release(serial_number, point) => (point, Edit::Release(digits(serial_number))),
         RevocationEdit::SetValidity(point, validity) => {
-            let CrlValidity { this_update_s, next_update_s, has_deadline } = *validity;
-            (point, Edit::Validity(pb::CrlValidity { this_update_s, next_update_s, has_deadline }))
+            let CrlValidity { this_update_s, next_update_s, has_deadline, quiet_until_s } = *validity;
+            (
+                point,
+                Edit::Validity(pb::CrlValidity { this_update_s, next_update_s, has_deadline, quiet_until_s }),
+            )
         }
+        RevocationEdit::SetDeltaUpdate(point, at_s) => (point, Edit::DeltaUpdateS(*at_s)),
     };
     pb::RevocationEdit { distribution_point: Bytes::copy_from_slice(point), edit: Some(edit) }
 }
@@ -38,14 +42,17 @@ fn edit_from_wire(wire: pb::RevocationEdit) -> Result<RevocationEdit, WireError>
         Edit::Revoke(digits) => RevocationEdit::Revoke(SerialNumber::new(&digits)),
         Edit::Hold(digits) => RevocationEdit::Hold(SerialNumber::new(&digits), point()?),
         Edit::Release(digits) => RevocationEdit::Release(SerialNumber::new(&digits), point()?),
-        Edit::Validity(pb::CrlValidity { this_update_s, next_update_s, has_deadline }) => {
-            RevocationEdit::SetValidity(point()?, CrlValidity { this_update_s, next_update_s, has_deadline })
+        Edit::Validity(pb::CrlValidity { this_update_s, next_update_s, has_deadline, quiet_until_s }) => {
+            let validity = CrlValidity { this_update_s, next_update_s, has_deadline, quiet_until_s };
+            RevocationEdit::SetValidity(point()?, validity)
         }
+        Edit::DeltaUpdateS(at_s) => RevocationEdit::SetDeltaUpdate(point()?, at_s),
     })
 }
 
 pub(super) fn revocation_batch_to_wire(batch: &RevocationBatch) -> pb::RevocationBatch {
-    let CrlIssuer { key_digest, certificate, subjects, registry, folder } = &*batch.issuer;
+    let CrlIssuer { key_digest, certificate, subjects, registry, folder, is_locked_out, ancestry } =
+        &*batch.issuer;
     pb::RevocationBatch {
         issuer: Some(pb::CrlIssuer {
             key_digest: Bytes::copy_from_slice(key_digest),
@@ -53,6 +60,12 @@ pub(super) fn revocation_batch_to_wire(batch: &RevocationBatch) -> pb::Revocatio
             subjects: subjects.iter().map(|subject| Bytes::copy_from_slice(subject)).collect(),
             registry_id: registry.to_string(),
             folder_id: folder.to_string(),
+            is_locked_out: *is_locked_out,
+            continues: match ancestry {
+                Ancestry::Continues(predecessor) => Bytes::copy_from_slice(predecessor),
+                Ancestry::Undecided | Ancestry::Unrelated => Bytes::new(),
+            },
+            is_unrelated: *ancestry == Ancestry::Unrelated,
         }),
         revision: batch.revision,
         edits: batch.edits.iter().map(edit_to_wire).collect(),
@@ -68,6 +81,12 @@ pub(super) fn revocation_batch_from_wire(wire: pb::RevocationBatch) -> Result<Re
             subjects: issuer.subjects.iter().map(|it| array(it, "subject")).collect::<Result<_, _>>()?,
             registry: RegistryId::new(issuer.registry_id),
             folder: FolderId::new(issuer.folder_id),
+            is_locked_out: issuer.is_locked_out,
+            ancestry: match &issuer.continues[..] {
+                [] if issuer.is_unrelated => Ancestry::Unrelated,
+                [] => Ancestry::Undecided,
+                predecessor => Ancestry::Continues(array(predecessor, "key digest of the predecessor")?),
+            },
         }),
         revision: wire.revision,
         edits: wire.edits.into_iter().map(edit_from_wire).collect::<Result<_, _>>()?,

@@ -154,8 +154,10 @@ impl Catalog {
         if self.existing_registry(registry)?.status == RegistryStatus::Disabled {
             return Err(NotAdmitted::RegistryDisabled.into());
         }
-        let revocations = self.revocations.of_key(&applicant.key_digest).map(|it| &it.revocations);
-        if revocations.zip(applicant.serial_number).is_some_and(|(it, number)| it.rejects(number)) {
+        let lineage = self.revocations.lineage(&applicant.key_digest);
+        if self.revocations.is_locked_out(&applicant.key_digest)
+            || applicant.serial_number.is_some_and(|number| lineage.rejects(number))
+        {
             return Err(ProvisioningError::Revoked.into());
         }
         let device = self.device_of_applicant(registry, &all[authority], applicant)?;
@@ -169,7 +171,7 @@ impl Catalog {
             }
         }
         let now_s = applicant.certificate.created_at.seconds().cast_signed();
-        if revocations.is_some_and(|it| it.is_outdated(now_s)) {
+        if lineage.is_outdated(now_s) {
             return Err(ProvisioningError::CrlOutdated.into());
         }
         let id = device.map_or(&applicant.fresh_id, |device| &device.id);

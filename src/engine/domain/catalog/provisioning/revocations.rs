@@ -45,7 +45,7 @@ impl Catalog {
                 }
                 self.revocations.store(batch);
             }
-            RevocationChange::Clear(key_digest) => drop(self.revocations.remove(&key_digest)),
+            RevocationChange::Clear(key_digest) => self.revocations.clear(&key_digest),
         }
         events.push(Event::RevocationsChanged);
         Ok(())

@@ -1,0 +1,132 @@
+//! Stores the keys `continues` and `unrelated` of a registry's CAs.
+//!
+//! They are stored before the put, so that a new key never provisions a certificate that its predecessor's lists
+//! revoke.
+
+use rookery_engine::clock;
+use rookery_engine::domain::authority::Authority;
+use rookery_engine::domain::catalog::{
+    Ancestry, Catalog, Command, CrlUpload, Difference, Put, PutChange, PutEntity, PutResult, RevocationTable,
+};
+use rookery_engine::domain::id::RegistryId;
+use rookery_engine::store::{CatalogHandle, Feature};
+use rookery_proto::rookery::fleet::v1 as pb;
+
+use super::target::PutTarget;
+use crate::api::error::ApiError;
+use crate::api::namesakes;
+use crate::api::validate::FieldViolation;
+
+/// The key in a fleet file.
+pub(super) const FIELD: &str = "authorities";
+/// What needs a global admin.
+pub(super) const CHANGED_LINKS: &str = "changes of continues and unrelated";
+
+/// The values of `continues` and `unrelated`, in the order of a registry's CAs.
+#[derive(Default)]
+pub(super) struct ListedLinks(Vec<(String, bool)>);
+
+/// The decisions that differed from the stored ones.
+#[derive(Default)]
+pub(super) struct ChangedLinks(Vec<Difference>);
+
+impl ListedLinks {
+    pub fn of(request: &pb::ApplyRequest) -> Self {
+        let Some(pb::fleet_object::Object::Registry(registry)) =
+            request.object.as_ref().and_then(|it| it.object.as_ref())
+        else {
+            return Self::default();
+        };
+        let entries = registry.authorities.iter().flat_map(|it| &it.authorities);
+        Self(entries.map(|it| (it.continues.clone(), it.unrelated)).collect())
+    }
+
+    /// Checks the CAs of `put`, and stores their new decisions. `cluster` is the real catalog, even in a dry run.
+    pub async fn store(
+        &self,
+        put: &Put,
+        target: &PutTarget,
+        cluster: &CatalogHandle,
+        is_global_admin: bool,
+    ) -> Result<ChangedLinks, ApiError> {
+        let PutEntity::Registry { folder_id, authorities: Some(wanted), .. } = &put.entity else {
+            return Ok(ChangedLinks::default());
+        };
+        let view = target.read(Catalog::clone);
+        let registry = RegistryId::new(view.plan_put(put)?.into_result().id.as_str());
+        let uploads = self.new_decisions(&registry, &wanted.list, view.revocations())?;
+        if !uploads.is_empty() && !is_global_admin {
+            return Err(ApiError::NeedsGlobalAdmin(CHANGED_LINKS));
+        }
+        let (mut table, mut commands) = (view.revocations().clone(), Vec::new());
+        for upload in &uploads {
+            let plan = table.plan(upload, folder_id.clone(), clock::now().seconds().cast_signed())?;
+            commands.extend(plan.changes.into_iter().map(Command::ChangeRevocations));
+            table = plan.after;
+        }
+        if cluster.supports(Feature::CA_LINKS) {
+            check_additions(&table, &wanted.list, view.authorities_of(&registry))?;
+        }
+        for command in &commands {
+            cluster.until_writable(command).await?;
+        }
+        for command in &commands {
+            target.make(command).await?;
+        }
+        Ok(ChangedLinks(uploads.iter().map(difference).collect()))
+    }
+
+    fn new_decisions(
+        &self,
+        registry: &RegistryId,
+        all: &[Authority],
+        table: &RevocationTable,
+    ) -> Result<Vec<CrlUpload>, FieldViolation> {
+        let mut uploads = Vec::new();
+        for (authority, (continues, is_unrelated)) in all.iter().zip(&self.0) {
+            let mut upload = namesakes::empty_upload(registry.clone(), authority.clone());
+            namesakes::decide(&mut upload, continues, *is_unrelated, all).map_err(|violation| {
+                FieldViolation::new(FIELD, format!("{:?}: {violation}", authority.name))
+            })?;
+            if upload.ancestry.is_some_and(|it| it != table.ancestry(&authority.key_digest)) {
+                uploads.push(upload);
+            }
+        }
+        Ok(uploads)
+    }
+}
+
+/// Of several new namesakes, all but one need a decision.
+fn check_additions(
+    table: &RevocationTable,
+    all: &[Authority],
+    held: &[Authority],
+) -> Result<(), FieldViolation> {
+    let (mut known, new): (Vec<_>, Vec<_>) =
+        all.iter().cloned().partition(|wanted| held.iter().any(|it| it.key_digest == wanted.key_digest));
+    for authority in new.into_iter().filter(|it| table.ancestry(&it.key_digest) == Ancestry::Undecided) {
+        namesakes::require_decision(table, &authority, &known)
+            .map_err(|violation| FieldViolation::new(FIELD, violation.to_string()))?;
+        known.push(authority);
+    }
+    Ok(())
+}
+
+fn difference(upload: &CrlUpload) -> Difference {
+    let name = &upload.authority.name;
+    let key = match &upload.predecessor {
+        Some(predecessor) => format!("{name} continues {}", predecessor.name),
+        None => format!("{name} is unrelated"),
+    };
+    Difference::Entry { word: "authority", key: key.into(), before: None, after: None }
+}
+
+impl ChangedLinks {
+    pub fn add_to(self, mut result: PutResult) -> PutResult {
+        if !self.0.is_empty() && result.change == PutChange::Unchanged {
+            result.change = PutChange::Updated;
+        }
+        result.differences.extend(self.0);
+        result
+    }
+}
