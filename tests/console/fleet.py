@@ -474,6 +474,18 @@ def certificate_rules_and_warnings():
         browser.says("Revoked")
         call("DELETE", f"/rookery/v1/registries/{registry}/authorities/factory/revocations")
 
+        browser.open(f"registries/{registry}")
+        browser.press("Lock out")
+        submit(browser, "Check")
+        browser.says("that lose a certificate: 1")
+        submit(browser, "Lock out")
+        closed(browser)
+        browser.says("the CA is locked out")
+        looks_right(browser)
+        browser.press("End the lock-out")
+        submit(browser, "End the lock-out")
+        closed(browser)
+
         # A deleted device may be stolen, and its main button was Unblock.
         browser.open("refused")
         [device] = call("GET", f"/iot-devices/v1/devices?registryId={registry}")["devices"]

@@ -71,6 +71,7 @@ LEFT_OUT = {
             "refused-certificate-revoked",
             "refused-certificate-usage",
             "refused-authority-dates",
+            "refused-authority-revoked",
             "refused-crl-outdated",
             "certificate-expired",
             "certificate-revoked",

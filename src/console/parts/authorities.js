@@ -12,7 +12,7 @@ import { choice, field, form, mistake } from './form.js';
 import { say } from './notice.js';
 import { labels, pairs } from './pairs.js';
 import { live } from './poll.js';
-import { crlField, revocationFacts, uploadCrl } from './revocations.js';
+import { crlField, linkAuthority, lockOut, namesakeField, revocationFacts, uploadCrl } from './revocations.js';
 import { serverAuthorityButton } from './server_authority.js';
 
 /**
@@ -25,6 +25,11 @@ import { serverAuthorityButton } from './server_authority.js';
  * @property {string} namePattern
  * @property {boolean} renewRegistered
  * @property {boolean} strict
+ * @property {boolean} revoked
+ * @property {boolean} lockedOut
+ * @property {string} continues
+ * @property {boolean} unrelated
+ * @property {string[]} undecidedNamesakes
  * @property {import('./revocations.js').Revocations} [revocations]
  * @property {string[]} warnings
  * @property {import('./certificate_facts.js').Details} details
@@ -52,20 +57,33 @@ export async function unblock(registryId, name) {
  */
 export async function authoritiesCard(registryId, signal) {
   const [path, list] = [pathOf(registryId), make('ul.rows')];
+  /** @type {string[]} */
+  let names = [];
   /** @param {{authorities: Authority[]}} response */
   const draw = ({ authorities }) => {
+    names = authorities.map((it) => it.name);
     fill(list, authorities.map(row), !authorities.length && make('li.soft', t('authorities.none')));
   };
   /** @param {Authority} authority */
   const row = (authority) => {
     const { name, admit, labels: given, perMinute, nameFrom, namePattern, renewRegistered, details } = authority;
-    const upload = () => uploadCrl(`${path}/${encodeURIComponent(name)}`, read);
+    const { revoked, lockedOut, continues, unrelated, undecidedNamesakes } = authority;
+    const [own, others] = [`${path}/${encodeURIComponent(name)}`, names.filter((it) => it !== name)];
+    /**
+     * @param {string} key
+     * @param {string} text
+     * @param {() => void} onclick
+     */
+    const button = (key, text, onclick) => make('button.button.small', { onclick, 'data-key': key }, text);
+    const hasNamesake = continues || unrelated || undecidedNamesakes?.length > 0;
+    const lockText = lockedOut ? t('lock_out.undo') : t('lock_out');
+    const state = (lockedOut && t('authority.locked_out')) || (revoked && t('authority.revoked'));
     const remove = () =>
       ask({
         title: t('authority.remove_title', { name }),
         text: t('authority.remove_text'),
         action: t('remove'),
-        act: () => change('DELETE', `${path}/${encodeURIComponent(name)}`).then(read),
+        act: () => change('DELETE', own).then(read),
       });
     const more = [
       [t('authority.admit'), `${t(`admit.${admit}`)}; ${t('authority.rate', { n: perMinute })}`],
@@ -73,18 +91,31 @@ export async function authoritiesCard(registryId, signal) {
       [t('authority.name_pattern'), namePattern && make('code', namePattern)],
       [t('authority.renewal'), renewRegistered && t('authority.renewal_registered')],
       [t('authority.checks'), authority.strict && t('authority.checks_strict')],
+      [t('namesake.label'), continues && t('namesake.continues', { name: continues })],
+      [t('namesake.label'), unrelated && t('namesake.unrelated')],
       ...revocationFacts(authority.revocations),
       [t('labels'), Object.keys(given ?? {}).length > 0 && labels(given)],
     ];
     const warnings = (authority.warnings ?? []).map((warning) => make('p.hint', t('crl.warning', { warning })));
     return make(
       'li.tall',
-      make('div', make('span.strong', name), certificateFacts(details, more), warnings),
+      make(
+        'div',
+        make('span.strong', name),
+        ' ',
+        state && make('span.label.bad', state),
+        certificateFacts(details, more),
+        warnings,
+      ),
       mayEdit() &&
         make(
           'div.actions',
-          make('button.button.small', { onclick: upload, 'data-key': `${name}:crl` }, t('crl.upload')),
-          make('button.button.small', { onclick: remove, 'data-key': name }, t('remove')),
+          button(`${name}:crl`, t('crl.upload'), () => uploadCrl(own, read)),
+          mayAdminister() &&
+            hasNamesake &&
+            button(`${name}:link`, t('namesake.link'), () => linkAuthority(own, name, others, read)),
+          mayAdminister() && button(`${name}:lock`, lockText, () => lockOut(own, name, lockedOut, read)),
+          button(name, t('remove'), remove),
         ),
     );
   };
@@ -102,7 +133,7 @@ export async function authoritiesCard(registryId, signal) {
   const read = await live(EVERY_S, signal, () => get(path, {}, signal), draw);
   const actions = make(
     'div.actions.start',
-    mayAdminister() && make('button.button.small', { onclick: () => add(path, read) }, t('authority.add')),
+    mayAdminister() && make('button.button.small', { onclick: () => add(path, names, read) }, t('authority.add')),
     mayEdit() &&
       make('button.button.small', { onclick: () => openDialog(t('unblock.title'), unblocking) }, t('unblock.title')),
     serverAuthorityButton(),
@@ -160,9 +191,10 @@ export async function expiredCertificatesCard(registryId, signal) {
 
 /**
  * @param {string} path
+ * @param {string[]} others the names of the registry's CAs
  * @param {() => Promise<void>} added
  */
-function add(path, added) {
+function add(path, others, added) {
   const given = pairs({
     legend: t('labels'),
     name: 'labels',
@@ -178,12 +210,12 @@ function add(path, added) {
   const build = (close) => {
     const renews = make('input', { type: 'checkbox', name: 'renew_registered' });
     const strict = make('input', { type: 'checkbox', name: 'strict', checked: true });
-    const crl = crlField(t('crl.optional_hint'));
+    const [crl, namesake] = [crlField(t('crl.optional_hint')), namesakeField(others, true)];
     /** @param {Record<string, string>} values */
     const act = async ({ name, admit, certificate, name_from: nameFrom, name_pattern: namePattern }) => {
       if (!certificate.trim()) throw mistake('certificate', t('authority.missing'));
       const settings = { name, admit, nameFrom, namePattern, renewRegistered: renews.checked };
-      const checks = { strict: strict.checked, crl: (await crl.read()) || undefined };
+      const checks = { strict: strict.checked, crl: (await crl.read()) || undefined, ...namesake.read() };
       const body = { ...settings, ...checks, certificate: certificatesOf(certificate), labels: given.checked() };
       await change('POST', path, body);
       close();
@@ -194,6 +226,7 @@ function add(path, added) {
       make('p.soft', t('authority.text')),
       field({ label: t('name'), name: 'name', value: 'factory', maxlength: '50' }),
       certificateField(),
+      others.length > 0 && namesake.node,
       field({ label: t('authority.admit'), name: 'admit', control: choice(admits, 'listed'), hint: t('admit.hint') }),
       field({ label: t('authority.name_from'), name: 'name_from', control: choice(nameFields, 'cn') }),
       field({ label: t('authority.name_pattern'), name: 'name_pattern', hint: t('authority.name_pattern_hint') }),

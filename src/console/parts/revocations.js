@@ -1,4 +1,4 @@
-// The certificate revocation lists (CRLs) of a CA.
+// The certificate revocation lists (CRLs) of a CA, its link to another CA, and its lock-out.
 
 import { change, trial } from '../api.js';
 import { encoded, encodedText } from '../bytes.js';
@@ -6,13 +6,15 @@ import { make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
 import { ask, openDialog } from './dialog.js';
-import { field, form, mistake } from './form.js';
+import { choice, field, form, mistake } from './form.js';
 import { say } from './notice.js';
 
 /** @typedef {{revokedCount: number, heldCount: number, nextUpdateTime?: string, outdated: boolean}} Revocations */
 
 const FILE_BYTES_MAX = 3 * 1024 * 1024;
 const DER_SEQUENCE = 0x30;
+// No CA can have this name.
+const UNRELATED = ' ';
 
 /**
  * The rows that describe a CA's stored lists.
@@ -59,9 +61,9 @@ export function uploadCrl(authorityPath, stored) {
   const [path, file] = [`${authorityPath}:revoke`, crlField(t('crl.hint'))];
   /** @param {string} crl */
   const store = async (crl) => {
-    await change('POST', path, { crl });
+    const names = (await change('POST', path, { crl })).undecidedNamesakes?.join(', ');
     await stored();
-    say(t('crl.done'));
+    say(names ? t('crl.done_undecided', { names }) : t('crl.done'));
   };
   /** @param {() => void} close */
   const build = (close) => {
@@ -75,11 +77,92 @@ export function uploadCrl(authorityPath, stored) {
         released: plan.releasedHolds,
         clients: plan.affectedDevices + plan.affectedBackends,
       });
-      const text = [effect, ...plan.warnings.map((/** @type {string} */ warning) => t('crl.warning', { warning }))];
       close();
-      ask({ title: t('crl.question'), text: text.join(' '), action: t('crl.store'), act: () => store(crl) });
+      const text = withWarnings(effect, plan);
+      ask({ title: t('crl.question'), text, action: t('crl.store'), act: () => store(crl) });
     };
     return form({ action: t('crl.check'), cancel: close, act }, file.node);
   };
   openDialog(t('crl.upload'), build);
+}
+
+/**
+ * A field for saying whether a CA continues another one.
+ * @param {string[]} others the names of the registry's other CAs
+ * @param {boolean} isOptional
+ */
+export function namesakeField(others, isOptional) {
+  const control = choice(
+    [
+      ['', isOptional ? t('namesake.none') : t('namesake.choose')],
+      ...others.map((name) => [name, t('namesake.continues', { name })]),
+      [UNRELATED, t('namesake.unrelated')],
+    ],
+    '',
+  );
+  /** The fields of the request. */
+  const read = () => {
+    if (!control.value && !isOptional) throw mistake('continues', t('namesake.missing'));
+    return control.value === UNRELATED ? { unrelated: true } : { continues: control.value || undefined };
+  };
+  return { node: field({ label: t('namesake.label'), name: 'continues', control, hint: t('namesake.hint') }), read };
+}
+
+/**
+ * Asks whether a CA continues another one, shows the effect, and stores the decision after a confirmation.
+ * @param {string} authorityPath
+ * @param {string} name
+ * @param {string[]} others
+ * @param {() => Promise<void>} stored
+ */
+export function linkAuthority(authorityPath, name, others, stored) {
+  const [title, namesake] = [t('namesake.title', { name }), namesakeField(others, false)];
+  const question = { title, action: t('crl.store') };
+  previewed({ ...question, path: `${authorityPath}:link`, content: namesake.node, read: namesake.read }, stored);
+}
+
+/**
+ * Locks out every certificate of a CA after showing how many clients that affects, or ends the lock-out.
+ * @param {string} authorityPath
+ * @param {string} name
+ * @param {boolean} isLockedOut
+ * @param {() => Promise<void>} stored
+ */
+export function lockOut(authorityPath, name, isLockedOut, stored) {
+  const path = `${authorityPath}:lockOut`;
+  if (isLockedOut) {
+    const act = () => change('POST', path, { undo: true }).then(stored);
+    ask({ title: t('lock_out.undo_title', { name }), text: t('lock_out.undo_text'), action: t('lock_out.undo'), act });
+  } else {
+    const question = { title: t('lock_out.title', { name }), action: t('lock_out') };
+    previewed({ ...question, path, content: make('p', t('lock_out.text')), read: () => ({}) }, stored);
+  }
+}
+
+/**
+ * Shows a form, then the result of a dry run, and makes the change after a confirmation.
+ * @param {{title: string, action: string, path: string, content: Node, read: () => object}} dialog
+ * @param {() => Promise<void>} stored
+ */
+function previewed({ title, action, path, content, read }, stored) {
+  /** @param {() => void} close */
+  const build = (close) => {
+    const act = async () => {
+      const body = read();
+      const plan = await trial(path, { ...body, dryRun: true });
+      const effect = t('authority.effect', { clients: plan.affectedDevices + plan.affectedBackends });
+      close();
+      ask({ title, text: withWarnings(effect, plan), action, act: () => change('POST', path, body).then(stored) });
+    };
+    return form({ action: t('crl.check'), cancel: close, act }, content);
+  };
+  openDialog(title, build);
+}
+
+/**
+ * @param {string} effect
+ * @param {{warnings: string[]}} plan
+ */
+function withWarnings(effect, { warnings }) {
+  return [effect, ...warnings.map((warning) => t('crl.warning', { warning }))].join(' ');
 }
