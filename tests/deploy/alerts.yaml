@@ -142,7 +142,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RookeryDeviceCertificatesExpire", registry="enforces"}', value: 1}
 
-  - name: an expiring CRL or strict CA fires one alert per registry
+  - name: an expiring CRL, or an expiring or revoked CA, fires one alert per registry
     interval: 1m
     input_series:
       - {series: 'rookery_registry_crls_expiring{registry="list", instance="a"}', values: 1+0x10}
@@ -150,10 +150,13 @@ tests:
       - {series: 'rookery_registry_crls_expiring{registry="ca", instance="a"}', values: 0+0x10}
       - {series: 'rookery_registry_authorities_expiring{registry="list", instance="a"}', values: 0+0x10}
       - {series: 'rookery_registry_authorities_expiring{registry="ca", instance="a"}', values: 1+0x10}
+      - {series: 'rookery_registry_authorities_revoked{registry="ca", instance="a"}', values: 0+0x10}
+      - {series: 'rookery_registry_authorities_revoked{registry="stolen", instance="a"}', values: 1+0x10}
     promql_expr_test:
       - expr: count by (alertname, registry) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
+          - {labels: '{alertname="RookeryCaRevoked", registry="stolen"}', value: 1}
           - {labels: '{alertname="RookeryCrlExpires", registry="list"}', value: 1}
           - {labels: '{alertname="RookeryStrictCaExpires", registry="ca"}', value: 1}
 

@@ -326,7 +326,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a certificate revocation list of registry {{ $labels.registry }} is outdated, or will be soon"
-          action: "rookery status names the CA. Check the job that runs rookery registry authority revoke. With an outdated list, the CA provisions no certificates."
+          action: "rookery status names the CA. Check the job that runs rookery registry authority revoke, and that the CA has published its next list. With an outdated list, the CA provisions no certificates."
+      - alert: RookeryCaRevoked
+        expr: max without (instance, pod) (rookery_registry_authorities_revoked) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a CA of registry {{ $labels.registry }} is revoked, and its registered certificates still connect"
+          action: "rookery status names the CA. If its key was stolen, run rookery registry authority lock-out. Otherwise remove the CA."
       - alert: RookeryStrictCaExpires
         expr: max without (instance, pod) (rookery_registry_authorities_expiring) > 0
         for: 5m
