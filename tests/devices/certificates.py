@@ -88,15 +88,20 @@ class Certificate:
     def issue(self, name, **options):
         return Certificate(self.stage, name, self, **options)
 
-    def crl(self, *revoked, held=(), begins=-1, ends=30):
+    def crl(self, *revoked, held=(), removed=(), begins=-1, ends=30, extensions=()):
         """The PEM file of a list that this CA signs. An entry is a certificate or a serial number."""
-        hold = x509.Extension(x509.CRLReason.oid, False, x509.CRLReason(x509.ReasonFlags.certificate_hold))
+        hold, removal = (
+            x509.Extension(x509.CRLReason.oid, False, x509.CRLReason(reason))
+            for reason in (x509.ReasonFlags.certificate_hold, x509.ReasonFlags.remove_from_crl)
+        )
         entries = [
-            x509.RevokedCertificateBuilder(getattr(it, "serial_number", it), day(begins), extensions).build()
-            for listed, extensions in ((revoked, []), (held, [hold]))
+            x509.RevokedCertificateBuilder(getattr(it, "serial_number", it), day(begins), reason).build()
+            for listed, reason in ((revoked, []), (held, [hold]), (removed, [removal]))
             for it in listed
         ]
         draft = x509.CertificateRevocationListBuilder(self.subject, day(begins), day(ends), [], entries)
+        for extension, is_critical in extensions:
+            draft = draft.add_extension(extension, is_critical)
         text = draft.sign(self.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
         return self.stage.file(f"list-{next(self.stage.numbers)}.crl", text)
 

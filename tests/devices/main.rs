@@ -303,7 +303,27 @@ cases!(revocation {
     a_large_list,
 });
 
-cases!(revocation_tools { openssl, easy_rsa, cfssl, a_strict_ca_admits_what_mosquitto_admits });
+cases!(ca_lifecycle {
+    a_stolen_key,
+    a_revoked_ca_in_any_order_and_registry,
+    a_lock_out_on_every_node_spares_the_next_key,
+    links_and_lock_outs_outlast_their_cas,
+    a_change_of_keys,
+    namesakes_from_format_10,
+    decisions_in_fleet_files_and_requests,
+    delta_lists_and_schedules,
+    the_manuals_signer,
+});
+
+cases!(revocation_tools {
+    openssl,
+    easy_rsa,
+    cfssl,
+    vault_revokes_an_intermediate,
+    vault_changes_its_key,
+    vault_publishes_a_delta_list,
+    a_strict_ca_admits_what_mosquitto_admits,
+});
 
 cases!(defaults {
     new_omitted_stated_and_exported,

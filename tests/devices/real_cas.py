@@ -1,12 +1,15 @@
-"""CAs that OpenSSL, Easy-RSA and cfssl manage. Each issues certificates, revokes them, and writes a CRL as PEM."""
+"""CAs that OpenSSL, Easy-RSA, cfssl and Vault manage. Each issues certificates, revokes them, and writes CRLs."""
 
 import base64
 import json
 import os
+import shutil
 import types
+import urllib.request
 
 from cryptography import x509
-from stage import installed, succeed
+from cryptography.hazmat.primitives import hashes
+from stage import HOST, PATIENCE_S, Server, installed, listens, succeed
 
 OPENSSL_CONFIGURATION = """
 [ca]
@@ -124,3 +127,66 @@ class Cfssl:
         der = base64.b64decode(succeed("cfssl", "gencrl", listed, self.file, self.key_file))
         text = f"-----BEGIN X509 CRL-----\n{base64.encodebytes(der).decode()}-----END X509 CRL-----\n"
         return self.stage.file("cfssl/crl.pem", text)
+
+
+class Vault:
+    """A development server. Each CA is a PKI secrets engine, which the methods name by its path."""
+
+    TOKEN = "root"
+
+    def __init__(self, stage):
+        self.stage, port, program = stage, stage.port(), shutil.which("vault")
+        assert program, "vault is missing: install it from conda-forge or from HashiCorp"
+        self.url = f"http://{HOST}:{port}/v1"
+        options = [f"-dev-listen-address={HOST}:{port}", f"-dev-root-token-id={self.TOKEN}", "-dev-no-store-token"]
+        # Without a cluster address, Vault also listens on the next port.
+        cluster = stage.file("vault.hcl", "disable_clustering = true\n")
+        server = Server(stage, "vault", [program, "server", "-dev", f"-config={cluster}", *options])
+        server.start()
+        server.wait_until(lambda: listens(port) and "Root Token" in server.log.read_text())
+
+    def request(self, method, path, **body):
+        data = json.dumps(body).encode() if method == "POST" else None
+        request = urllib.request.Request(f"{self.url}/{path}", data, {"X-Vault-Token": self.TOKEN}, method=method)
+        with urllib.request.urlopen(request, timeout=PATIENCE_S) as response:
+            return response.read()
+
+    def post(self, path, **body):
+        return json.loads(self.request("POST", path, **body) or "{}").get("data")
+
+    def saved(self, name, made):
+        number = next(self.stage.numbers)
+        file = self.stage.file(f"vault/{number}.pem", made["certificate"])
+        found = issued(name, file, self.stage.file(f"vault/{number}.key", made.get("private_key", "")))
+        found.serial_number, found.issuer_id = made["serial_number"], made.get("issuer_id")
+        found.fingerprint = x509.load_pem_x509_certificate(file.read_bytes()).fingerprint(hashes.SHA1()).hex()
+        return found
+
+    def mount(self, path):
+        self.post(f"sys/mounts/{path}", type="pki", config={"max_lease_ttl": "8760h"})
+        role = {"allow_any_name": True, "key_type": "ec", "server_flag": False, "ttl": "24h"}
+        self.post(f"{path}/roles/device", **role)
+
+    def root(self, path, name):
+        """Makes a new key, which signs from now on."""
+        made = self.post(f"{path}/issuers/generate/root/internal", common_name=name, key_type="ec", ttl="8760h")
+        self.post(f"{path}/config/issuers", default=made["issuer_id"])
+        return self.saved(name, made)
+
+    def intermediate(self, path, name, parent):
+        request = self.post(f"{path}/intermediate/generate/internal", common_name=name, key_type="ec")["csr"]
+        made = self.post(f"{parent}/root/sign-intermediate", csr=request, common_name=name, ttl="4380h")
+        self.post(f"{path}/intermediate/set-signed", certificate=made["certificate"])
+        return self.saved(name, made)
+
+    def issue(self, path, name):
+        return self.saved(name, self.post(f"{path}/issue/device", common_name=name))
+
+    def revoke(self, path, certificate):
+        self.post(f"{path}/revoke", serial_number=certificate.serial_number)
+
+    def crl(self, *paths):
+        """A file with the DER lists at these paths, as `curl` writes it."""
+        file = self.stage.folder / f"vault/{next(self.stage.numbers)}.crl"
+        file.write_bytes(b"".join(self.request("GET", path) for path in paths))
+        return file

@@ -74,6 +74,9 @@ class SignedCertificates(FleetCertificates):
     def authority(self) -> bytes:
         draft = x509.CertificateBuilder(self.issuer, self.issuer, self.key.public_key(), 1, self.start, self.end)
         draft = draft.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        extensions = x509.load_der_x509_certificate(self.template).extensions
+        identifier = extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
+        draft = draft.add_extension(x509.SubjectKeyIdentifier(identifier or b""), critical=False)
         return draft.sign(self.key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
     def crl(self) -> bytes:

@@ -23,6 +23,7 @@ GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
 GRPCURL_VERSION = "1.9.3"
 MDBOOK_VERSION = "0.5.2"
+VAULT_VERSION = "1.21.4"
 KEYCLOAK_VERSION = "26.4.0"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
@@ -107,6 +108,7 @@ TOOLS = {
     "typescript": Tool(NODE, npm="clients"),
     "zigbee2mqtt": Tool(NODE, npm="outputs/zigbee2mqtt"),
     "valgrind": Tool({"valgrind": "valgrind"}),
+    "vault": Tool(),
     "virtual-machine": Tool(
         {"mmdebstrap": "mmdebstrap", "openssh-client": "ssh", "qemu-system-x86": "qemu-system-x86_64"}
     ),
@@ -126,7 +128,7 @@ RECOMMENDED = {
 def set_environment() -> None:
     # Debian keeps servers and `ip` out of an ordinary user's path.
     os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin:{TESTS / '.cache/cargo-deny/bin'}"
-    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}:{TESTS / '.cache/mdbook/bin'}"
+    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}:{TESTS / '.cache/mdbook/bin'}:{TESTS / '.cache/vault/bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
     if os.environ.get("CI"):
         # CI compiles only once.
@@ -197,6 +199,7 @@ class Installer:
             "keycloak": self._install_keycloak,
             "mdbook": self._install_mdbook,
             "python-3.9": self._install_old_python,
+            "vault": self._install_vault,
         }
         if TOOLS[name].npm:
             folder = TESTS / TOOLS[name].npm
@@ -246,6 +249,13 @@ class Installer:
         package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
         command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
         return self._install_go() and self._execute("grpcurl", command).has_passed
+
+    def _install_vault(self) -> bool:
+        """Debian has no package."""
+        if shutil.which("vault"):
+            return True
+        command = from_conda_forge(f"vault={VAULT_VERSION}", TESTS / ".cache/vault")
+        return bool(shutil.which("micromamba")) and self._execute("Vault", command).has_passed
 
     def _install_old_python(self) -> bool:
         """Debian has only one Python, so this uses an installed `python3.9` or the one from conda-forge."""

@@ -7,11 +7,12 @@ from clients import ACCEPTED, NOT_AUTHORIZED, Client
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from fleet_calls import Fleet
-from real_cas import Cfssl, EasyRsa, OpenSsl
+from real_cas import Cfssl, EasyRsa, OpenSsl, Vault
 from stage import HOST, Server, installed, listens, same, succeed
 
+from cases.ca_lifecycle import CA_REVOKED, add, having, run, store
 from cases.onboarding import check_refused
-from cases.revocation import ADD, revoke
+from cases.revocation import ADD, REVOKED, is_connected, revoke
 
 VERSIONS = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
 
@@ -78,6 +79,64 @@ def easy_rsa(stage):
 
 def cfssl(stage):
     check_tool(stage, Cfssl)
+
+
+def vault_revokes_an_intermediate(stage):
+    fleet, vault = Fleet(stage), Vault(stage)
+    for path in ("root", "line"):
+        vault.mount(path)
+    root, line = vault.root("root", "Root"), vault.intermediate("line", "Line 3", "root")
+    add(fleet, "root", root, "--crl-file", vault.crl("root/crl"))
+    add(fleet, "line", line, "--crl-file", vault.crl("line/crl"))
+    client = fleet.connect(vault.issue("line", "meter-1"), version=5)
+    vault.revoke("root", line)
+    assert 'revokes CA "line"' in store(fleet, "root", vault.crl("root/crl"))
+    check_refused(fleet, vault.issue("line", "meter-2"), CA_REVOKED)
+    assert is_connected(client)
+    assert "1 device" in run(fleet, "lock-out", "line")
+    same(client.until_ended(), NOT_AUTHORIZED)
+
+
+def vault_changes_its_key(stage):
+    """Vault publishes a list for each key. Without the old key, the new key's list has the old certificates."""
+    fleet, vault = Fleet(stage), Vault(stage)
+    vault.mount("pki")
+    old = vault.root("pki", "Factory CA")
+    add(fleet, "old", old, "--crl-file", vault.crl("pki/crl"))
+    first, second, honest = (vault.issue("pki", name) for name in ("first", "second", "honest"))
+    clients = [fleet.connect(it, version=5) for it in (first, second, honest)]
+    new = vault.root("pki", "Factory CA")
+    assert "--continues old" in add(fleet, "new", new, code=1)
+    add(fleet, "new", new, "--continues", "old", "--crl-file", vault.crl("pki/crl"))
+    fleet.connect(vault.issue("pki", "third"))
+
+    vault.revoke("pki", first)
+    assert "1 device" in store(fleet, "old", vault.crl(f"pki/issuer/{old.issuer_id}/crl/der"))
+    vault.revoke("pki", second)
+    vault.request("DELETE", f"pki/issuer/{old.issuer_id}")
+    vault.request("GET", "pki/crl/rotate")
+    assert "1 device" in store(fleet, "new", vault.crl("pki/crl"))
+    same([it.until_ended() for it in clients[:2]], [NOT_AUTHORIZED] * 2)
+    check_refused(fleet, second, REVOKED)
+    assert is_connected(clients[2])
+
+
+def vault_publishes_a_delta_list(stage):
+    fleet, vault = Fleet(stage), Vault(stage)
+    vault.mount("pki")
+    vault.post("pki/config/urls", delta_crl_distribution_points=[f"{vault.url}/pki/crl/delta"])
+    ca = vault.root("pki", "Factory CA")
+    vault.post("pki/config/crl", auto_rebuild=True, enable_delta=True)
+    assert "delta CRL" in add(fleet, "factory", ca, "--crl-file", vault.crl("pki/crl"))
+    client = fleet.connect(stolen := vault.issue("pki", "stolen"), version=5)
+    deadline = having(fleet, "revocations")["factory"]["nextUpdateTime"]
+    vault.revoke("pki", stolen)
+    vault.request("GET", "pki/crl/rotate-delta")
+    assert "0 new revocations" in store(fleet, "factory", vault.crl("pki/crl"))
+    said = store(fleet, "factory", vault.crl("pki/crl", "pki/crl/delta"))
+    assert "1 new revocation" in said and "warning" not in said, said
+    same(client.until_ended(), NOT_AUTHORIZED)
+    same(having(fleet, "revocations")["factory"]["nextUpdateTime"], deadline)
 
 
 def key_usage(*allowed):
