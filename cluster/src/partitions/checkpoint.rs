@@ -63,7 +63,8 @@ enum Stage {
     Idle,
     /// The next partition to save. Each turn saves one, so that the others are served in between.
     Saving(u16),
-    Flushing,
+    /// If the checkpoint is too large for one flush, it continues with this partition.
+    Flushing(Option<u16>),
 }
 
 pub(super) struct Checkpoints {
@@ -73,6 +74,8 @@ pub(super) struct Checkpoints {
     stage: Stage,
     begun_at: Instant,
     next_save_at: Instant,
+    /// The memory that has moved into the tree since the last flush began.
+    saved_bytes: u64,
     /// The log's appended bytes when the last checkpoint began.
     log_bytes: u64,
     /// Bytes that snapshots have written to the tree since then.
@@ -97,6 +100,7 @@ impl Checkpoints {
             stage: Stage::Idle,
             begun_at: now,
             next_save_at: now,
+            saved_bytes: 0,
             log_bytes: 0,
             tree_bytes: 0,
             // Garbage may be left from the last process.
@@ -138,19 +142,24 @@ impl Checkpoints {
             }
         }
         let Stage::Saving(from) = self.stage else { return Ok(false) };
-        if let Some((partition, group)) = groups.range_mut(from..).next() {
+        // Commands can grow to many times their size before backpressure begins, and the tree keeps all of that in
+        // memory until it is flushed.
+        let has_room = self.saved_bytes < BACKPRESSURE_FACTOR * due_bytes.max(1);
+        if let Some((partition, group)) = groups.range_mut(from..).next().filter(|_| has_room) {
             if now < self.next_save_at && !self.is_congested {
                 return Ok(true);
             }
-            let begun = Instant::now();
+            let (begun, unsaved_bytes) = (Instant::now(), host.owner.unsaved_bytes());
             group.core.save(&mut *host.owner).or_else(|error| group.confine(error, host))?;
+            self.saved_bytes += unsaved_bytes.saturating_sub(host.owner.unsaved_bytes()) as u64;
             if begun.elapsed() >= SLOW_SAVE {
                 self.next_save_at = Instant::now() + begun.elapsed().min(PAUSE_AFTER_SAVE_MAX);
             }
             self.stage = Stage::Saving(partition + 1);
             return Ok(true);
         }
-        self.stage = Stage::Flushing;
+        self.stage = Stage::Flushing(groups.range(from..).next().map(|_| from));
+        self.saved_bytes = 0;
         groups.values_mut().for_each(Group::flush_begins);
         let tree = Arc::clone(&self.tree);
         jobs.run(move || {
@@ -168,8 +177,9 @@ impl Checkpoints {
     }
 
     pub(super) fn flushed(&mut self, garbage: Vec<(Bytes, Bytes)>, jobs: &Jobs) {
-        debug_assert!(self.stage == Stage::Flushing, "one flush runs at a time");
-        self.stage = Stage::Idle;
+        debug_assert!(matches!(self.stage, Stage::Flushing(_)), "one flush runs at a time");
+        self.stage =
+            if let Stage::Flushing(Some(next)) = self.stage { Stage::Saving(next) } else { Stage::Idle };
         self.garbage = Some(garbage);
         self.collect(jobs);
     }
