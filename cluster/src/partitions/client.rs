@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{CommandRun, OriginProgress};
 use rookery_thresholds::Threshold;
 
 use super::handle::{LeaderRequest, Submission};
-use super::owner::{NodeEpoch, node_of};
+use super::owner::{LeaderAnswer, NodeEpoch, node_of};
 use super::peers::{KnownLeader, NO_CALL, PartitionPeers, item};
 use super::raft;
 
@@ -107,7 +106,7 @@ impl PartitionClient {
         }
     }
 
-    pub(super) fn answered(&mut self, partition: u16, call: u64, answer: Bytes) {
+    pub(super) fn answered(&mut self, partition: u16, call: u64, answer: LeaderAnswer) {
         let request = self.lanes.get_mut(&partition).and_then(|lane| lane.requests.remove(&call));
         if let Some(request) = request.filter(|request| request.is_wanted.strong_count() > 0) {
             (request.on_answer)(answer);

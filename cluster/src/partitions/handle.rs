@@ -14,6 +14,7 @@ use rookery_proto::rookery::cluster::v1::{
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::owner::LeaderAnswer;
 use crate::interface::group_commit::{CommitSchedule, Urgency};
 use crate::interface::health::SyncLatency;
 
@@ -164,7 +165,7 @@ impl Drop for Submission {
 pub(super) struct LeaderRequest {
     pub(super) partition: u16,
     pub(super) request: RequestPayload,
-    pub(super) on_answer: Box<dyn FnOnce(Bytes) + Send>,
+    pub(super) on_answer: Box<dyn FnOnce(LeaderAnswer) + Send>,
     pub(super) is_wanted: Weak<()>,
 }
 
@@ -235,7 +236,7 @@ impl Partitions {
         &self,
         partition: u16,
         request: Bytes,
-        on_answer: impl FnOnce(Bytes) + Send + 'static,
+        on_answer: impl FnOnce(LeaderAnswer) + Send + 'static,
     ) -> PendingRequest {
         self.ask(partition, RequestPayload::Owner(request), Box::new(on_answer))
     }
@@ -246,7 +247,7 @@ impl Partitions {
         let (sender, answer) = oneshot::channel();
         let request = RequestPayload::Export(ExportRequest { transfer, number });
         let _pending = self.ask(partition, request, Box::new(|piece| drop(sender.send(piece))));
-        BackupPiece::decode(answer.await.ok()?).ok()
+        BackupPiece::decode(answer.await.ok()?.encoded()?).ok()
     }
 
     /// Compares the replicas of a partition or, with `resume`, waits for the latest comparison. Waits for as long as
@@ -255,14 +256,14 @@ impl Partitions {
         let (sender, answer) = oneshot::channel();
         let request = RequestPayload::Verify(VerifyRequest { resume });
         let _pending = self.ask(partition, request, Box::new(|outcome| drop(sender.send(outcome))));
-        VerifyOutcome::decode(answer.await.ok()?).ok()
+        VerifyOutcome::decode(answer.await.ok()?.encoded()?).ok()
     }
 
     fn ask(
         &self,
         partition: u16,
         request: RequestPayload,
-        on_answer: Box<dyn FnOnce(Bytes) + Send>,
+        on_answer: Box<dyn FnOnce(LeaderAnswer) + Send>,
     ) -> PendingRequest {
         let wanted = Arc::new(());
         let is_wanted = Arc::downgrade(&wanted);

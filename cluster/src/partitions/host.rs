@@ -13,14 +13,13 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{CommandRun, FrameItem, NodeHeartbeat};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
 
-use super::applied::LEADER_ORIGIN;
+use super::actions::OwnerActions;
 use super::client::PartitionClient;
 use super::core::HostContext;
 use super::damage::{DamageWatch, own_partitions};
@@ -29,8 +28,8 @@ use super::environment::PartitionEnvironment;
 use super::groups::{self, Groups, StorageEvent};
 use super::handle::{HostCall, PartitionInbox, PartitionStatus};
 use super::options::PartitionOptions;
-use super::owner::{PartitionActions, PartitionLayout, PartitionOwner, RequestOrigin, node_of};
-use super::peers::{Interruption, PartitionPeers, item, node_item};
+use super::owner::{PartitionLayout, PartitionOwner, RequestOrigin, node_of};
+use super::peers::{Interruption, PartitionPeers, node_item};
 use super::reported_replicas::reported_replicas;
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
@@ -311,7 +310,9 @@ impl Host {
             }
             Some(Body::Missed(_)) => self.retry_pending(node_id, Interruption::Loss),
             Some(Body::Applied(progress)) => self.client.applied(partition, &progress),
-            Some(Body::Answer(answer)) => self.client.answered(partition, call, answer),
+            Some(Body::Answer(answer)) => {
+                self.client.answered(partition, call, context.peers.received_answer(node_id, answer))
+            }
             // A follower drops proposals and requests. The sender retries when it learns of the new leader.
             Some(Body::Proposal(run)) => {
                 if let Some(leadership) = groups.and_then(|groups| groups.leadership(partition)) {
@@ -364,7 +365,7 @@ impl Host {
         let elapsed = self.context.peers.now - self.started_at;
         let delays_entries = self.round.delays_entries(self.context.peers.now);
         let acted = self.with_groups(|groups, context| {
-            let turned = context.owner.turn(elapsed, &mut Actions { groups, peers: &mut context.peers });
+            let turned = context.owner.turn(elapsed, &mut OwnerActions { groups, peers: &mut context.peers });
             let is_busy = turned.or_else(|error| groups.confine(error, context).map(|()| true))?;
             Ok((!delays_entries && groups.write_entries(context)) | is_busy)
         });
@@ -394,6 +395,9 @@ impl Host {
     fn receive_own(&mut self) {
         while let Some(item) = self.context.peers.own_items.pop_front() {
             self.receive(self.context.peers.own_id, item);
+        }
+        for (requester, answer) in self.context.peers.own_answers.drain(..) {
+            self.client.answered(requester.partition, requester.call, answer);
         }
     }
 
@@ -565,30 +569,5 @@ impl Host {
             is_needed,
         };
         self.inbox.gauges.status.send_replace(status);
-    }
-}
-
-struct Actions<'a> {
-    groups: &'a mut Groups,
-    peers: &'a mut PartitionPeers,
-}
-
-impl PartitionActions for Actions<'_> {
-    fn propose(&mut self, partition: u16, command: Bytes) {
-        if let Some(leadership) = self.groups.leadership(partition) {
-            leadership.take(CommandRun {
-                node_id: LEADER_ORIGIN,
-                commands: vec![command],
-                ..CommandRun::default()
-            });
-        }
-    }
-
-    fn answer(&mut self, requester: RequestOrigin, answer: Bytes) {
-        self.peers.send(requester.node_id, item(requester.partition, requester.call, Body::Answer(answer)));
-    }
-
-    fn has_room(&self, node_id: u64) -> bool {
-        self.peers.has_room(node_id)
     }
 }

@@ -6,7 +6,7 @@
 //!   settings, and [`environment`] abstracts I/O, which [`system`] implements;
 //! * one node: [`host`] is the event loop, [`peers`] tracks the other nodes, [`client`] routes to leaders, and
 //!   [`groups`] holds the replicas with their [`storage`], [`checkpoint`]s, snapshot [`intake`] and [`export`];
-//!   a [`round`] times their log writes, and [`reported_replicas`] feeds the status;
+//!   a [`round`] times their log writes, [`actions`] serve the owner, and [`reported_replicas`] feeds the status;
 //! * one replica: [`group`] combines a Raft [`core`] with [`election`], [`leadership`] and a [`snapshot_receiver`];
 //! * between replicas: [`verify`] compares their digests, and a lack of [`disk_room`] starts a [`replica_pause`];
 //! * disaster recovery: a new group starts from a [`survivor`], which may come from a [`backup`];
@@ -18,6 +18,7 @@
 //! Everything runs on one thread and gets time and randomness from the environment, so a simulation can reproduce a run
 //! from its seed. Only fsyncs, flushes and compactions run in the background.
 
+mod actions;
 mod adapters;
 #[cfg(test)]
 mod adapters_tests;
@@ -66,7 +67,7 @@ pub use handle::{
 pub use host::run;
 pub use options::{PartitionOptions, VerifyMetrics, VerifyOptions};
 pub use owner::{
-    CommandOrigin, DigestScan, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
+    CommandOrigin, DigestScan, LeaderAnswer, NodeEpoch, PartitionActions, PartitionLayout, PartitionOwner,
     PartitionReadError, ReplicaSet, RequestOrigin, node_of,
 };
 pub use records::{MachineRecords, RecordChanges};

@@ -1,5 +1,6 @@
 //! The interface to the owner of the partitions, which provides the state machines and the replica placement.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
@@ -77,6 +78,23 @@ pub struct RequestOrigin {
     pub(super) call: u64,
 }
 
+/// The response to a request.
+#[derive(Debug)]
+pub enum LeaderAnswer {
+    /// From [`PartitionActions::answer`]. The bytes keep at most about twice their size in memory.
+    Encoded(Bytes),
+    /// From [`PartitionActions::answer_locally`].
+    Local(Box<dyn Any + Send>),
+}
+
+impl LeaderAnswer {
+    /// The bytes of a response that was encoded.
+    #[must_use]
+    pub fn encoded(self) -> Option<Bytes> {
+        if let Self::Encoded(bytes) = self { Some(bytes) } else { None }
+    }
+}
+
 /// A failed read during [`PartitionOwner::turn`].
 #[derive(Debug, thiserror::Error)]
 #[error("partition {partition}: {cause}")]
@@ -95,6 +113,12 @@ pub trait PartitionActions {
 
     /// Answers a request.
     fn answer(&mut self, requester: RequestOrigin, answer: Bytes);
+
+    /// Answers a request of this node without encoding the response. Returns false, and does nothing, if the request
+    /// is from another node. Such responses take no room in a stream, so the owner must limit them.
+    fn answer_locally(&mut self, _requester: RequestOrigin, _answer: Box<dyn Any + Send>) -> bool {
+        false
+    }
 
     /// Whether the stream to a node has room for more responses.
     fn has_room(&self, node_id: u64) -> bool;

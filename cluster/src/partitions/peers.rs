@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{Empty, FrameItem, NodeHeartbeat, PartitionFrame};
@@ -14,7 +15,7 @@ use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 use super::environment::PartitionEnvironment;
-use super::owner::{PartitionLayout, node_of};
+use super::owner::{LeaderAnswer, PartitionLayout, RequestOrigin, node_of};
 use crate::consensus::assumptions::NOBODY;
 use crate::consensus::ballot::WAIT_MAX;
 use crate::consensus::leader_contact::LEADER_TIMEOUT;
@@ -70,6 +71,8 @@ pub(super) struct PartitionPeers {
     pub(super) now: Instant,
     /// Messages from this node to itself.
     pub(super) own_items: VecDeque<FrameItem>,
+    /// Responses from this node to itself that are not encoded.
+    pub(super) own_answers: VecDeque<(RequestOrigin, LeaderAnswer)>,
     /// The fsync latency of this node's log at the last tick.
     pub(super) own_latency: SyncLatency,
     own_bytes: usize,
@@ -94,6 +97,7 @@ impl PartitionPeers {
             own_id: 0,
             now: Instant::now(),
             own_items: VecDeque::new(),
+            own_answers: VecDeque::new(),
             own_latency: SyncLatency::default(),
             own_bytes: 0,
             peers: BTreeMap::new(),
@@ -131,6 +135,12 @@ impl PartitionPeers {
             let frame = PartitionFrame { serial: peer.sent_serial, items: std::mem::take(&mut peer.waiting) };
             self.environment.send(*node_id, frame);
         }
+    }
+
+    /// Prepares a response from a node for a caller that may keep it for long. A small one is copied out of its frame.
+    pub(super) fn received_answer(&self, node_id: u64, answer: Bytes) -> LeaderAnswer {
+        let is_most_of_its_memory = node_id == self.own_id || answer.len() >= FRAME_BYTES.get();
+        LeaderAnswer::Encoded(if is_most_of_its_memory { answer } else { Bytes::copy_from_slice(&answer) })
     }
 
     pub(super) fn has_room(&self, node_id: u64) -> bool {

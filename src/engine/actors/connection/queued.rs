@@ -13,8 +13,8 @@ use super::{ConnectionActor, Flow};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
 use crate::actors::environment::Environment;
-use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{PacketOptions, QueuedRoute, Route};
+use crate::actors::message::{OutgoingMessage, OutgoingPayload};
 use crate::actors::refusal::{MessageRefusal, RefusalResponse};
 use crate::actors::routing::fan_out;
 use crate::actors::session::lease::SessionLease;
@@ -386,8 +386,10 @@ impl LiveSession {
         let has_properties = outbox.version().has_properties();
         let identifiers = if has_properties { queued.identifiers[..].into() } else { Box::default() };
         let options = PacketOptions { has_properties, identifiers, ..PacketOptions::default() };
-        let message =
-            OutgoingMessage::new(&queued.payload, Properties::from_checked(&properties), queued.qos);
+        let message = OutgoingMessage {
+            payload: OutgoingPayload::of_queued(&next.message),
+            ..OutgoingMessage::new(&[], Properties::from_checked(&properties), queued.qos)
+        };
         let mut scratch = std::mem::take(&mut shard.scratch);
         let frame = if queued.qos == QoS::AtMostOnce {
             let shared = encode_plain(&mut scratch, name, &message, &options, queued.retain);

@@ -1,9 +1,11 @@
 //! An outgoing message, before it is encoded into packets.
 //!
 //! A [`route`] lists the message's destinations, and [`author`] names its publisher for live views.
-//! A [`route_cache`] keeps routes, such as the [`publisher_route`] of each local publisher.
+//! A [`route_cache`] keeps routes, such as the [`publisher_route`] of each local publisher. Receivers share a
+//! [`large_payload`].
 
 pub mod author;
+mod large_payload;
 pub mod publisher_route;
 pub mod route;
 pub mod route_cache;
@@ -12,9 +14,10 @@ use std::sync::Arc;
 
 use rookery_thresholds::Threshold;
 
+pub use self::large_payload::LargePayload;
 use crate::actors::address::slot::OutboxSlot;
-use crate::domain::queue::QueueId;
 use crate::domain::queue::once::PublishTag;
+use crate::domain::queue::{QueueId, QueuedMessage};
 use crate::domain::session::ClientName;
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet::publish::PublishRef;
@@ -30,7 +33,7 @@ pub enum OutgoingPayload<'a> {
     /// A small payload.
     Copied(&'a [u8]),
     /// A large payload.
-    Shared(Arc<[u8]>),
+    Shared(LargePayload),
 }
 
 impl<'a> OutgoingPayload<'a> {
@@ -38,9 +41,18 @@ impl<'a> OutgoingPayload<'a> {
     #[inline]
     pub fn new(payload: &'a [u8]) -> Self {
         if payload.len() > COPIED_PAYLOAD_BYTES_MAX.get() {
-            Self::Shared(Arc::from(payload))
+            Self::Shared(LargePayload::new(payload))
         } else {
             Self::Copied(payload)
+        }
+    }
+
+    /// As [`Self::new`], but a large message is not copied again.
+    pub fn of_queued(message: &'a Arc<QueuedMessage>) -> Self {
+        if message.is_large() {
+            Self::Shared(LargePayload::of_queued(Arc::clone(message)))
+        } else {
+            Self::new(&message.payload)
         }
     }
 

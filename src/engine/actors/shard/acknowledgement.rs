@@ -1,7 +1,5 @@
 //! QoS 1 and 2 acknowledgements in both directions: from subscribers, and to publishers.
 
-use std::sync::Arc;
-
 use super::frame::AcknowledgedFrame;
 use super::outbox::{PendingAcknowledgement, PublishAnswer, RefusalAnswer};
 use super::state::ShardState;
@@ -277,7 +275,7 @@ impl ShardState {
         let at = frame.packet_identifier_at as usize;
         outbox.output.push_patched(&mut self.pool, &frame.head, at, packet_identifier, frame.flags ^ flags);
         if let Some(payload) = &frame.payload {
-            outbox.output.push_shared(Arc::clone(payload));
+            outbox.output.push_shared(payload.clone());
         }
         let full = outbox.output.pending_bytes() > limit;
         let target = LocalSlot { index, generation: outbox.generation };

@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::weight::{extrapolated_weight, share_of};
+use super::weight::extrapolated_weight;
+use crate::actors::message::LargePayload;
 use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
@@ -117,7 +118,7 @@ const BROADCAST_REFERENCES_MIN: usize = 16;
 #[derive(Debug)]
 enum Piece {
     Copied(Vec<u8>),
-    Shared(Arc<[u8]>),
+    Shared(LargePayload),
 }
 
 impl Piece {
@@ -177,7 +178,8 @@ impl OutputBuffer {
     /// Whether the next write would copy a payload that many connections share.
     #[inline]
     pub fn begins_with_broadcast(&self) -> bool {
-        let is_broadcast = |piece: &Piece| matches!(piece, Piece::Shared(it) if Arc::strong_count(it) > BROADCAST_REFERENCES_MIN);
+        let is_broadcast =
+            |piece: &Piece| matches!(piece, Piece::Shared(it) if it.references() > BROADCAST_REFERENCES_MIN);
         self.pieces.iter().take(2).any(is_broadcast)
     }
 
@@ -185,7 +187,7 @@ impl OutputBuffer {
     pub fn weight(&self) -> usize {
         let sample = self.pieces.iter().map(|piece| match piece {
             Piece::Copied(bytes) => (bytes.len(), bytes.capacity() + size_of::<Piece>()),
-            Piece::Shared(bytes) => (bytes.len(), share_of(bytes) + size_of::<Piece>()),
+            Piece::Shared(bytes) => (bytes.len(), bytes.share() + size_of::<Piece>()),
         });
         let piece_bytes = (self.pending_bytes + self.written).saturating_sub(self.tail.len());
         self.tail.capacity() + extrapolated_weight(piece_bytes, sample)
@@ -255,7 +257,7 @@ impl OutputBuffer {
     }
 
     /// Appends a reference to the payload of the packet whose head was just appended.
-    pub fn push_shared(&mut self, bytes: Arc<[u8]>) {
+    pub fn push_shared(&mut self, bytes: LargePayload) {
         if !bytes.is_empty() {
             self.pending_bytes += bytes.len();
             self.last_bytes += bytes.len();
@@ -371,7 +373,7 @@ mod tests {
     fn pieces_come_out_in_order_and_the_packet_identifier_is_patched_per_copy() {
         let (mut buffer, mut pool) = (OutputBuffer::default(), BufferPool::default());
         buffer.push_copied(&mut pool, b"ab");
-        buffer.push_shared(Arc::from(&b"LARGE"[..]));
+        buffer.push_shared(LargePayload::new(b"LARGE"));
         buffer.push_patched(&mut pool, &[0x32, 9, 0, 0, 7], 2, 0x0102, 0x08);
         buffer.push_copied(&mut pool, b"z");
         assert_eq!(buffer.pending_bytes(), 13);

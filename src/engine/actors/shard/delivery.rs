@@ -1,7 +1,5 @@
 //! Appends messages and control packets to a shard's outboxes, and handles full outboxes.
 
-use std::sync::Arc;
-
 use super::frame::{AcknowledgedFrame, SharedPayload};
 use super::outbox::Outbox;
 use super::state::ShardState;
@@ -78,7 +76,7 @@ impl ShardState {
         self.bytes += bytes;
         outbox.output.push_copied(&mut self.pool, head);
         if let Some(payload) = payload {
-            outbox.output.push_shared(Arc::clone(payload));
+            outbox.output.push_shared(payload.clone());
         }
         outbox.meters.buffered_messages += 1;
         self.handle().counters.messages_sent.add(1);

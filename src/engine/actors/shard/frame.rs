@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::weight::share_of;
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
-use crate::actors::message::{AssignedMessage, OutgoingMessage, OutgoingPayload, ReceivedPacket};
+use crate::actors::message::{
+    AssignedMessage, LargePayload, OutgoingMessage, OutgoingPayload, ReceivedPacket,
+};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::domain::queue::QueueId;
 use crate::domain::subscription::SubscriptionOptions;
@@ -23,7 +25,7 @@ const EXACTLY_ONCE: u8 = (QoS::AtLeastOnce.bits() ^ QoS::ExactlyOnce.bits()) << 
 const RETAIN_FLAG: u8 = 0x01;
 
 /// A large payload, shared; `None` when the payload is inside the encoded bytes.
-pub type SharedPayload = Option<Arc<[u8]>>;
+pub type SharedPayload = Option<LargePayload>;
 
 /// An encoded QoS 1 or 2 PUBLISH with a placeholder packet ID. Each session writes its own ID when it copies the head
 /// (MQTT-2.3.1-4).
@@ -75,7 +77,7 @@ impl AcknowledgedFrame {
 
     /// The size of the packet, and this frame's part of the memory that the packet takes.
     pub(super) fn bytes_and_weight(&self) -> (usize, usize) {
-        (self.bytes(), share_of(&self.head) + self.payload.as_ref().map_or(0, share_of))
+        (self.bytes(), share_of(&self.head) + self.payload.as_ref().map_or(0, LargePayload::share))
     }
 
     /// The same packet with QoS 1 or 2.
@@ -257,7 +259,7 @@ fn encode(
         }
         OutgoingPayload::Shared(payload) => {
             let offsets = encode_publish_head_template(scratch, name, payload.len(), qos, retain, properties);
-            (offsets.expect(ENCODABLE), Some(Arc::clone(payload)))
+            (offsets.expect(ENCODABLE), Some(payload.clone()))
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
-use super::weight::{extrapolated_weight, share_of};
+use super::weight::extrapolated_weight;
 use crate::domain::window::WindowMessage as _;
 
 /// The messages held for one connection.
@@ -44,7 +44,7 @@ impl Held {
         let sample = self.messages.iter().map(|message| match message {
             HeldMessage::Plain(head, None) => (head.len(), head.len()),
             HeldMessage::Plain(head, Some(payload)) => {
-                (head.len() + payload.len(), head.len() + share_of(payload))
+                (head.len() + payload.len(), head.len() + payload.share())
             }
             HeldMessage::Acknowledged(frame) => frame.bytes_and_weight(),
         });
@@ -84,6 +84,6 @@ impl HeldMessage {
     /// Whether the packet ends with this payload.
     pub fn ends_with(&self, bytes: &[u8]) -> bool {
         let (Self::Plain(head, payload) | Self::Acknowledged(AcknowledgedFrame { head, payload, .. })) = self;
-        payload.as_ref().unwrap_or(head).ends_with(bytes)
+        payload.as_deref().unwrap_or(head).ends_with(bytes)
     }
 }

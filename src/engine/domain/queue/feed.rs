@@ -512,7 +512,12 @@ impl Feed {
     /// The memory of the waiting messages, and of a long list of sent ones.
     pub fn weight(&self) -> usize {
         let entries = if self.sent.len() > UNWEIGHED_ENTRIES_MAX { self.sent.capacity() } else { 0 };
-        self.waiting_bytes + self.waiting.len() * MESSAGE_OVERHEAD_BYTES + entries * size_of::<Sent>()
+        // A page ends with the message that fills it, so that is where a broadcast is.
+        let shared = self.waiting.back().filter(|message| message.is_large());
+        let of_others = shared.map_or(0, |it| it.payload.len() - it.payload.len() / Arc::strong_count(it));
+        self.waiting_bytes - of_others
+            + self.waiting.len() * MESSAGE_OVERHEAD_BYTES
+            + entries * size_of::<Sent>()
     }
 
     /// Whether the feed holds no more than an ordinary connection does.

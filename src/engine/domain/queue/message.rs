@@ -1,6 +1,9 @@
 //! A message in a queue.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use rookery_thresholds::Threshold;
 
 use super::envelope::{Envelope, MessageIdGenerator, MessageIdSource};
 use crate::domain::id::DeviceId;
@@ -9,6 +12,8 @@ use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 
 const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+/// See [`QueuedMessage::is_large`]. A message keeps its page in memory, which is at most about eight times this size.
+const LARGE_PAYLOAD_BYTES: Threshold = Threshold::new(32 * 1024, 256);
 
 /// One PUBLISH for a session or an output. Text fields are UTF-8 and share the buffer in which they arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +35,12 @@ pub struct QueuedMessage {
     pub payload: Bytes,
     /// Present only in the queue of an output.
     pub envelope: Option<Box<Envelope>>,
+}
+
+impl AsRef<[u8]> for QueuedMessage {
+    fn as_ref(&self) -> &[u8] {
+        &self.payload
+    }
 }
 
 impl QueuedMessage {
@@ -70,6 +81,31 @@ impl QueuedMessage {
     pub fn bytes(&self) -> usize {
         let client_id_bytes = self.envelope.as_ref().map_or(0, |envelope| envelope.client_id.len());
         self.topic.len() + self.properties.len() + self.payload.len() + client_id_bytes
+    }
+
+    /// Whether the sessions of a node share one copy of the message, and send its payload from there.
+    pub fn is_large(&self) -> bool {
+        self.payload.len() >= LARGE_PAYLOAD_BYTES.get()
+    }
+
+    /// A copy that does not keep the buffer in which the message arrived.
+    #[must_use]
+    pub fn with_own_memory(&self) -> Self {
+        let mut copy = self.clone();
+        for field in
+            [&mut copy.topic, &mut copy.name, &mut copy.identifiers, &mut copy.properties, &mut copy.payload]
+        {
+            *field = Bytes::copy_from_slice(field);
+        }
+        copy
+    }
+
+    /// Sets the number in the envelope, if there is one. Outputs share a message, but each numbers it by its own queue.
+    pub fn numbered(mut self: Arc<Self>, number: u64) -> Arc<Self> {
+        if self.envelope.is_some() {
+            Arc::make_mut(&mut self).envelope.iter_mut().for_each(|it| it.place.number = number);
+        }
+        self
     }
 
     /// The topic name that the subscriber sees.

@@ -17,6 +17,7 @@ use std::time::Duration;
 use rangemap::RangeSet;
 use rookery_cluster::partitions::RequestOrigin;
 
+use super::ready_fetches::ReadyFetches;
 use super::turn::{BACKLOG_BYTES, LeaderTurn};
 use crate::domain::queue::command::{QueueChange, QueueCommand};
 use crate::domain::queue::exchanges::Exchanges;
@@ -32,13 +33,13 @@ const DETACH_WAIT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Feeds {
     waiting: BTreeMap<QueueId, Waiting>,
-    /// Queues whose fetch may be answerable now. Each queue is listed once.
-    ready: VecDeque<QueueId>,
+    /// Queues whose fetch may be answerable now. Each queue is listed once for the node that requests it.
+    ready: ReadyFetches,
     /// Ready queues with a large next page in memory. They wait separately, so that a large broadcast does not delay
     /// small messages.
-    large: VecDeque<QueueId>,
+    large: ReadyFetches,
     /// Ready queues whose next page is on disk. They wait separately, so that backlogs do not delay live messages.
-    on_disk: VecDeque<QueueId>,
+    on_disk: ReadyFetches,
     /// Queues waiting for their previous connection to detach, with the deadline.
     awaiting_detach: VecDeque<(Duration, QueueId)>,
     /// Cancelled fetches, and whether this leader has proposed to attach each. Emptied in every turn.
@@ -70,7 +71,9 @@ impl Feeds {
         } else if known
             .is_none_or(|known| (known.fetch.connection, known.fetch.from) <= (fetch.connection, fetch.from))
         {
-            let is_ready = known.is_some_and(|known| known.is_ready);
+            // A client that has moved must not wait for room in the stream to its previous node.
+            let is_ready =
+                known.is_some_and(|known| known.is_ready && known.requester.node_id == requester.node_id);
             self.waiting.insert(
                 fetch.queue,
                 Waiting { requester, fetch, is_ready, waits_until: None, is_attaching: false },
@@ -81,8 +84,10 @@ impl Feeds {
 
     /// Schedules the fetch that waits for a queue that has changed.
     pub(super) fn mark_ready(&mut self, id: QueueId) {
-        if self.waiting.get_mut(&id).is_some_and(|waiting| !std::mem::replace(&mut waiting.is_ready, true)) {
-            self.ready.push_back(id);
+        if let Some(waiting) = self.waiting.get_mut(&id)
+            && !std::mem::replace(&mut waiting.is_ready, true)
+        {
+            self.ready.push(waiting.requester.node_id, id);
         }
     }
 
@@ -107,15 +112,17 @@ impl Feeds {
         while let Some((_, id)) = self.awaiting_detach.pop_front_if(|(until, _)| *until <= turn.elapsed) {
             self.mark_ready(id);
         }
-        for _ in 0..self.ready.len() {
-            let Some(id) = self.ready.pop_front_if(|_| turn.step()) else { break };
+        while !turn.is_spent()
+            && let Some((node_id, id)) = self.ready.pop(|node_id| turn.actions.has_room(node_id))
+        {
+            turn.step();
             let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
             if found.as_ref().is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, queue)) {
-                self.on_disk.push_back(id);
+                self.on_disk.push(node_id, id);
             } else if found.is_some_and(|(waiting, queue)| is_large(&waiting.fetch, &queue)) {
-                self.large.push_back(id);
-            } else if !self.serve_one(id, turn)? {
-                self.ready.push_back(id);
+                self.large.push(node_id, id);
+            } else {
+                self.serve_one(node_id, id, turn)?;
             }
         }
         self.serve_large(turn)?;
@@ -124,14 +131,16 @@ impl Feeds {
 
     /// Uses the rest of the turn's budget, but answers at least one fetch.
     fn serve_large(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
-        for served in 0..self.large.len() {
-            let Some(id) = self.large.pop_front_if(|_| turn.step() || served == 0) else { break };
+        while let Some((node_id, id)) = self.large.pop(|node_id| turn.actions.has_room(node_id)) {
             // A checkpoint may have saved the page meanwhile.
             let found = self.waiting.get(&id).zip(turn.saved.machine.queue(id));
             if found.is_some_and(|(waiting, queue)| needs_disk(&waiting.fetch, &queue)) {
-                self.on_disk.push_back(id);
-            } else if !self.serve_one(id, turn)? {
-                self.large.push_back(id);
+                self.on_disk.push(node_id, id);
+            } else {
+                self.serve_one(node_id, id, turn)?;
+            }
+            if !turn.step() {
+                break;
             }
         }
         Ok(())
@@ -153,21 +162,17 @@ impl Feeds {
 
     /// Answers fetches whose next page is on disk, within this turn's budget.
     pub(super) fn serve_backlogs(&mut self, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
-        for _ in 0..self.on_disk.len() {
-            let Some(id) =
-                self.on_disk.pop_front_if(|_| turn.spent_bytes <= BACKLOG_BYTES.get() && turn.step())
-            else {
-                break;
-            };
+        while turn.spent_bytes <= BACKLOG_BYTES.get()
+            && let Some((node_id, id)) = self.on_disk.pop(|node_id| turn.actions.has_room(node_id))
+        {
+            turn.step();
             // Large pages save round trips for a single client, but would make the other backlogs wait.
             if let Some(Waiting { fetch, .. }) =
                 self.waiting.get_mut(&id).filter(|_| !self.on_disk.is_empty())
             {
                 fetch.bytes_max = fetch.bytes_max.min(BACKLOG_BYTES.get() as u32 / 2);
             }
-            if !self.serve_one(id, turn)? {
-                self.on_disk.push_back(id);
-            }
+            self.serve_one(node_id, id, turn)?;
         }
         Ok(())
     }
@@ -176,12 +181,11 @@ impl Feeds {
         !self.on_disk.is_empty()
     }
 
-    /// Handles one fetch. Returns false if the stream to the requesting node applies backpressure.
-    fn serve_one(&mut self, id: QueueId, turn: &mut LeaderTurn<'_>) -> io::Result<bool> {
-        let Some(waiting) = self.waiting.get_mut(&id) else { return Ok(true) };
-        if !turn.actions.has_room(waiting.requester.node_id) {
-            return Ok(false);
-        }
+    /// Handles the fetch of a queue, unless another node has requested the queue since.
+    fn serve_one(&mut self, node_id: u64, id: QueueId, turn: &mut LeaderTurn<'_>) -> io::Result<()> {
+        let Some(waiting) = self.waiting.get_mut(&id).filter(|it| it.requester.node_id == node_id) else {
+            return Ok(());
+        };
         waiting.is_ready = false;
         let connection = waiting.fetch.connection;
         let queue = turn.saved.machine.queue(id);
@@ -209,7 +213,7 @@ impl Feeds {
         if is_finished {
             self.waiting.remove(&id);
         }
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -280,6 +284,9 @@ fn answer(waiting: &Waiting, queue: &Queue, turn: &mut LeaderTurn<'_>) -> io::Re
         Some(from) => abandoned_in(state, from.number..first.number),
     };
     let page = QueuePage { first, messages, sent: state.sent, exchanges, has_ledger: turn.has_ledgers() };
-    turn.actions.answer(waiting.requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
+    let has_large = page.messages.iter().any(|message| message.is_large());
+    if !has_large || !turn.actions.answer_locally(waiting.requester, Box::new(page.clone())) {
+        turn.actions.answer(waiting.requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
+    }
     Ok(true)
 }

@@ -6,7 +6,8 @@
 //! [`inspection`] requests. The [`directory`] is the leader's view of the catalog. [`statistics`], [`metrics`] and
 //! [`drops`] keep statistics. [`destinations`] finds the queues of a spool item. Replicas are compared by their
 //! [`digest`]. Maintenance consists of [`trimming`], [`requeue`] and [`refill`]. A [`scan`] visits all queues.
-//! An [`allowance`] limits the disk space that one registry or broker takes.
+//! An [`allowance`] limits the disk space that one registry or broker takes. Feeds list their [`ready_fetches`] by
+//! node, and the sessions of a node share their [`large_messages`].
 //!
 //! Invariants: applying a command reads no catalog, clock or disk; the catalog never waits for a partition; a message
 //! leaves a queue only by an acknowledgement, or for a reason that is counted.
@@ -19,10 +20,12 @@ mod directory;
 mod drops;
 mod feeds;
 mod inspection;
+mod large_messages;
 mod maintenance;
 mod metrics;
 mod owner;
 mod readers;
+mod ready_fetches;
 mod refill;
 mod requeue;
 mod saved;
@@ -47,6 +50,7 @@ use tokio::sync::oneshot;
 
 pub use self::allowance::QueueAllowance;
 pub use self::directory::{QueueDirectory, QueueSignals};
+use self::large_messages::LargeMessages;
 pub use self::metrics::{QueueBacklog, QueueMetrics, SizeClass};
 use self::owner::QueueOwner;
 pub(super) use self::saved::{check_record, is_partition_record};
@@ -95,11 +99,12 @@ pub struct PartitionView {
 pub struct Queues {
     pub(super) partitions: Partitions,
     metrics: Arc<QueueMetrics>,
+    large_messages: Arc<LargeMessages>,
 }
 
 impl Queues {
     pub(super) fn new(partitions: Partitions) -> Self {
-        Self { partitions, metrics: Arc::default() }
+        Self { partitions, metrics: Arc::default(), large_messages: Arc::default() }
     }
 
     /// Queues that never answer, with more commands pending for `partition` than it accepts.
@@ -190,7 +195,10 @@ impl Queues {
         fetch: Fetch,
         on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
     ) -> PendingRequest {
-        self.request_page(partition, &QueueRequest::Fetch(fetch), on_page)
+        let (request, large_messages) =
+            (QueueRequest::Fetch(fetch).encode(), Arc::clone(&self.large_messages));
+        self.partitions
+            .request(partition, request, move |answer| on_page(large_messages.page(answer, partition)))
     }
 
     /// As [`Self::fetch`], for members of a shared subscription.
@@ -228,9 +236,8 @@ impl Queues {
         on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
     ) -> PendingRequest {
         self.partitions.request(partition, request.encode(), move |answer| {
-            // Copy the response, or a slow client's small page would keep the whole network frame in memory.
-            let answer = bytes::Bytes::copy_from_slice(&answer);
-            on_page(QueueAnswer::decode(answer, partition).ok().map(|answer| answer.page));
+            let answer = answer.encoded().and_then(|answer| QueueAnswer::decode(answer, partition).ok());
+            on_page(answer.map(|answer| answer.page));
         })
     }
 
@@ -240,7 +247,7 @@ impl Queues {
             self.partitions.request(partition, request.encode(), |answer| drop(sender.send(answer)));
         let answer = tokio::time::timeout(ANSWER_WAIT, receiver).await.ok().and_then(Result::ok);
         answer
-            .and_then(|answer| QueueAnswer::decode(answer, partition).ok())
+            .and_then(|answer| QueueAnswer::decode(answer.encoded()?, partition).ok())
             .ok_or(QueueError::Unavailable { partition })
     }
 
