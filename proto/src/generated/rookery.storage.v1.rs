@@ -5415,7 +5415,7 @@ pub struct QueueCommand {
     pub queue: u64,
     #[prost(
         oneof = "queue_command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 70, 100, 101, 102, 103, 104, 340"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 70, 100, 101, 102, 103, 104, 340, 360"
     )]
     pub body: ::core::option::Option<queue_command::Body>,
 }
@@ -5772,6 +5772,9 @@ pub mod queue_command {
         /// The time at which a full output missed a message. From format 11 on.
         #[prost(fixed64, tag = "340")]
         Overflow(u64),
+        /// Checkpoints may store a message once for several outputs. From format 11 on.
+        #[prost(bool, tag = "360")]
+        BeginOutputSharing(bool),
     }
 }
 impl ::prost::Name for QueueCommand {
@@ -5804,6 +5807,9 @@ pub struct PartitionRecord {
     /// Whether `begin_ledgers` was applied.
     #[prost(bool, tag = "100")]
     pub has_ledgers: bool,
+    /// Whether `begin_output_sharing` was applied.
+    #[prost(bool, tag = "360")]
+    pub has_output_sharing: bool,
 }
 impl ::prost::Name for PartitionRecord {
     const NAME: &'static str = "PartitionRecord";
@@ -5873,6 +5879,9 @@ pub mod saved_page {
         pub message: ::core::option::Option<super::QueuedMessage>,
         #[prost(uint64, tag = "2")]
         pub shared: u64,
+        /// If the shared message has an envelope: its number in this queue. From format 11 on.
+        #[prost(uint64, optional, tag = "3")]
+        pub envelope_number: ::core::option::Option<u64>,
     }
     impl ::prost::Name for Item {
         const NAME: &'static str = "Item";

@@ -78,6 +78,8 @@ impl Feature {
     pub const DELAYED_MESSAGES: Self = Self::since(FORMAT_11, "stored messages with their time of arrival");
     /// An approval that the log applies only to the wave that it names.
     pub const WAVE_APPROVALS: Self = Self::since(FORMAT_11, "approvals of a named wave");
+    /// Checkpoints that store a message once for several outputs.
+    pub const OUTPUT_SHARING: Self = Self::since(FORMAT_11, "messages that outputs share on disk");
 }
 
 impl Feature {

@@ -116,7 +116,8 @@ impl QueuedRoute {
     /// was charged when the message was read.
     #[inline]
     pub fn copy_bytes(&self, payload_bytes: usize) -> usize {
-        self.copies.len().saturating_sub(1) * payload_bytes + (self.queue_count - 1) * QUEUE_ENTRY_BYTES
+        let further_queues = self.queue_count - 1 + outputs(&self.copies).len().saturating_sub(1);
+        self.copies.len().saturating_sub(1) * payload_bytes + further_queues * QUEUE_ENTRY_BYTES
     }
 
     /// The load and number of the busiest destination partition, for a publisher whose home partition is `home`.

@@ -42,6 +42,8 @@ pub enum QueueCommand {
     /// Switches the partition to format 4: each queue gets a ledger when it next changes. Replicas are upgraded at
     /// different log positions, so only a command can make them switch at the same one.
     BeginLedgers,
+    /// From here on, checkpoints may store a message once for several outputs. From format 11 on.
+    BeginOutputSharing,
 }
 
 /// Moves a message into or out of a dead-letter queue, or to the end of its own queue.

@@ -7,7 +7,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rookery_thresholds::Threshold;
+
 use super::command::{Discard, NewHead, QueueBatch, QueueChange, QueueCommand, Transfer};
+use super::envelope::AppendPosition;
 use super::invariants::Watermarks;
 use super::ledger::DropReason;
 use super::once::PublishTag;
@@ -21,6 +24,10 @@ use crate::domain::visits;
 /// The memory overhead of one message, and of each queue's reference to the message.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 const REFERENCE_BYTES: usize = 48;
+/// What an envelope adds to a saved copy of its message.
+const ENVELOPE_BYTES: usize = 64;
+/// A message is saved once for several queues if that saves at least this many bytes.
+const SHARED_FROM_BYTES: Threshold = Threshold::new(4096, 64);
 
 /// The effect of a command on a queue, which the leader reacts to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +54,16 @@ pub struct PartitionState {
     pub term: u64,
     /// Whether [`QueueCommand::BeginLedgers`] was applied, so that all nodes understand format 4.
     pub has_ledgers: bool,
+    /// Whether [`QueueCommand::BeginOutputSharing`] was applied.
+    pub has_output_sharing: bool,
+}
+
+impl PartitionState {
+    /// Whether a checkpoint writes a message only once if it is in this many queues.
+    pub fn saves_once(&self, message: &QueuedMessage, queues: usize) -> bool {
+        (self.has_output_sharing || message.envelope.is_none())
+            && queues.saturating_sub(1) * message.bytes() >= SHARED_FROM_BYTES.get()
+    }
 }
 
 /// The changes to the queues since the last checkpoint.
@@ -116,7 +133,8 @@ impl Partition {
         self.retained_bytes
     }
 
-    /// An upper estimate of the memory that a checkpoint frees. Acknowledgements do not lower the estimate.
+    /// An upper estimate of the memory that a checkpoint frees, including the copies that it makes for outputs.
+    /// Acknowledgements do not lower the estimate.
     pub fn unsaved_bytes(&self) -> usize {
         self.unsaved_bytes
     }
@@ -140,9 +158,10 @@ impl Partition {
                         commands.by_ref().take(appends as usize).for_each(drop);
                     }
                 }
-                QueueCommand::Append(queues, message) => self.append(&queues, &message, stamp, &mut effect),
+                QueueCommand::Append(queues, message) => self.append(&queues, message, stamp, &mut effect),
                 QueueCommand::Transfer(transfer) => self.transfer(transfer, stamp, &mut effect),
                 QueueCommand::BeginLedgers => self.state.has_ledgers = true,
+                QueueCommand::BeginOutputSharing => self.state.has_output_sharing = true,
                 QueueCommand::Change(id, change) => self.change(id, change, stamp, &mut effect),
                 QueueCommand::BeginTerm(term) => self.state.term = term,
                 QueueCommand::Fence(node, stamp) => self.fence(node, stamp, &mut effect),
@@ -161,27 +180,32 @@ impl Partition {
         } else if !self.modify(from, stamp, |queue| queue.take_for_requeue(place, &message)) {
             return effect(from, QueueEffect::Changed);
         }
-        self.append(&[to], &message, stamp, effect);
+        self.append(&[to], message, stamp, effect);
     }
 
     fn append(
         &mut self,
         queues: &[QueueId],
-        message: &Arc<QueuedMessage>,
+        mut message: Arc<QueuedMessage>,
         stamp: Stamp,
         effect: &mut impl FnMut(QueueId, QueueEffect),
     ) {
-        // Each output has an envelope of its own.
-        let each_bytes = if message.envelope.is_some() { MESSAGE_OVERHEAD_BYTES } else { REFERENCE_BYTES };
-        self.unsaved_bytes += message.bytes() + MESSAGE_OVERHEAD_BYTES + queues.len() * each_bytes;
+        self.unsaved_bytes += message.bytes() + MESSAGE_OVERHEAD_BYTES + queues.len() * REFERENCE_BYTES;
         let term = self.state.term;
+        if message.envelope.is_some() {
+            if !self.state.saves_once(&message, queues.len()) {
+                self.unsaved_bytes += queues.len().saturating_sub(1) * (message.bytes() + ENVELOPE_BYTES);
+            }
+            let place = AppendPosition { term, number: 0 };
+            Arc::make_mut(&mut message).envelope.iter_mut().for_each(|it| it.place = place);
+        }
         for id in queues {
             let queue = self.queue_mut(*id, stamp);
             if term != 0 && message.envelope.is_some() {
                 queue.state.term = term;
             }
             let before = retained_bytes(queue);
-            queue.append(message);
+            queue.append(&message);
             let added = retained_bytes(queue) - before;
             self.retained_bytes += added;
             effect(*id, QueueEffect::Changed);

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::command::{Backfill, Discard, QueueChange};
-use super::envelope::AppendPosition;
 use super::exchanges::Exchanges;
 use super::ledger::{DropHistory, DropReason, QueueLedger};
 use super::message::QueuedMessage;
@@ -56,7 +55,8 @@ pub struct QueueState {
 pub struct Queue {
     /// Equal on all replicas.
     pub state: QueueState,
-    /// The newest messages, which this replica has not saved yet.
+    /// The newest messages, which this replica has not saved yet. Outputs share them, so their envelopes are not
+    /// [numbered](QueuedMessage::numbered) yet.
     pub unsaved: VecDeque<Arc<QueuedMessage>>,
     /// The messages that this replica has saved.
     pub saved: SavedMessages,
@@ -186,12 +186,13 @@ impl Queue {
             state.exchanges.get_or_insert_default().has_exactly_once = true;
         }
         let mut message = Arc::clone(message);
-        if message.envelope.is_some() {
+        if let Some(term) = message.envelope.as_ref().map(|envelope| envelope.place.term) {
             if state.term == NO_TERM {
                 state.term = message.at.nanoseconds;
             }
-            let place = AppendPosition { term: state.term, number: state.end.number };
-            Arc::make_mut(&mut message).envelope.iter_mut().for_each(|it| it.place = place);
+            if term != state.term {
+                Arc::make_mut(&mut message).envelope.iter_mut().for_each(|it| it.place.term = state.term);
+            }
         }
         state.end = state.end.after(&message);
         self.unsaved.push_back(message);

@@ -28,6 +28,8 @@ pub(super) struct PartitionDigest {
     scans: VecDeque<Scan>,
     hasher: Sha256,
     shift: u64,
+    /// Whether an envelope's number is hashed apart from its message, so that a shared message is hashed only once.
+    has_output_sharing: bool,
     /// The numbers of the messages in each non-empty queue.
     queued: HashMap<u64, Range<u64>>,
     shared: HashMap<u64, MessageHash>,
@@ -46,6 +48,7 @@ impl PartitionDigest {
             scans: scans.into(),
             hasher: Sha256::new(),
             shift: 0,
+            has_output_sharing: false,
             queued: HashMap::new(),
             shared: HashMap::new(),
             spent_bytes: 0,
@@ -63,6 +66,7 @@ impl PartitionDigest {
             Some(PARTITION_KEY) => {
                 let (state, _next_shared) = wire::decode_partition(value).map_err(damaged)?;
                 self.shift = state.shift;
+                self.has_output_sharing = state.has_output_sharing;
                 self.add(key, &wire::encode_partition(&state, 0));
             }
             Some(QUEUE_KEY) => {
@@ -92,14 +96,21 @@ impl PartitionDigest {
         self.spent_bytes += items.len() * ITEM_COST_BYTES;
         let numbers = end.saturating_sub(items.len() as u64)..end;
         for (number, item) in numbers.zip(items).filter(|(number, _)| queued.contains(number)) {
-            let hash = match item {
-                PageItem::Own(message) => hash_of(message),
-                PageItem::Shared(id) => {
-                    *self.shared.get(&id).ok_or_else(|| damaged("a shared message is missing"))?
+            let (hash, envelope_number) = match item {
+                PageItem::Own(message) if self.has_output_sharing => {
+                    let envelope_number = message.envelope.as_ref().map(|it| it.place.number);
+                    (hash_of(message.numbered(0)), envelope_number)
                 }
+                PageItem::Own(message) => (hash_of(message), None),
+                PageItem::Shared { number: id, envelope_number } => (
+                    *self.shared.get(&id).ok_or_else(|| damaged("a shared message is missing"))?,
+                    envelope_number,
+                ),
             };
             self.add(queue_key, &hash);
-            self.hasher.update(number.to_be_bytes());
+            for number in std::iter::once(number).chain(envelope_number) {
+                self.hasher.update(number.to_be_bytes());
+            }
         }
         Ok(())
     }

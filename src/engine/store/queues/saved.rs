@@ -42,8 +42,6 @@ const REFERENCE_COUNT_KEY: u8 = b'c';
 /// A page ends when it reaches this size or this number of messages.
 const PAGE_BYTES: Threshold = Threshold::new(16 * 1024, 512);
 const PAGE_MESSAGES: Threshold = Threshold::new(256, 4);
-/// A message is stored once for several queues if that saves at least this many bytes.
-const SHARED_FROM_BYTES: Threshold = Threshold::new(4096, 64);
 /// A queue with at most this many new bytes gets its own copies. A reference would take about as much space, and cost
 /// further reads to deliver and to delete, for each device that receives a small broadcast.
 const COPIED_BYTES_MAX: Threshold = Threshold::new(256, 8);
@@ -121,8 +119,8 @@ impl SavedPartition {
             }
             from += wanted;
         }
-        let mut unsaved = queue.unsaved.iter().skip((from - first_unsaved) as usize);
-        unsaved.all(|message| visit(Arc::clone(message)));
+        let mut unsaved = (from..).zip(queue.unsaved.iter().skip((from - first_unsaved) as usize));
+        unsaved.all(|(number, message)| visit(Arc::clone(message).numbered(number)));
         Ok(())
     }
 
@@ -131,9 +129,9 @@ impl SavedPartition {
     }
 
     fn resolve(&self, item: PageItem) -> io::Result<Arc<QueuedMessage>> {
-        let number = match item {
+        let (number, envelope_number) = match item {
             PageItem::Own(message) => return Ok(message),
-            PageItem::Shared(number) => number,
+            PageItem::Shared { number, envelope_number } => (number, envelope_number),
         };
         let page = self
             .records
@@ -142,7 +140,7 @@ impl SavedPartition {
             .transpose()
             .map_err(damaged)?;
         match page.unwrap_or_default().pop() {
-            Some(PageItem::Own(message)) => Ok(message),
+            Some(PageItem::Own(message)) => Ok(message.numbered(envelope_number.unwrap_or_default())),
             _ => Err(damaged(format_args!("shared message {number} is missing"))),
         }
     }
@@ -238,7 +236,7 @@ impl SavedPartition {
         candidates().for_each(|message| *counts.entry(Arc::as_ptr(message)).or_insert(0_usize) += 1);
         for message in candidates() {
             let count = counts.remove(&Arc::as_ptr(message)).unwrap_or(1);
-            if (count - 1) * message.bytes() >= SHARED_FROM_BYTES.get() {
+            if self.machine.state.saves_once(message, count) {
                 let number = self.next_shared;
                 let page = wire::encode_page(&[PageItem::Own(Arc::clone(message))]);
                 self.next_shared += 1;
@@ -307,10 +305,11 @@ fn write_pages(
     let may_share = may_share(queue);
     for (number, message) in (queue.first_unsaved()..).zip(&queue.unsaved) {
         if let Some(shared) = shared.get(&Arc::as_ptr(message)).filter(|_| may_share) {
-            items.push(PageItem::Shared(*shared));
+            let envelope_number = message.envelope.as_ref().map(|_| number);
+            items.push(PageItem::Shared { number: *shared, envelope_number });
             used.extend_from_slice(&shared.to_be_bytes());
         } else {
-            items.push(PageItem::Own(Arc::clone(message)));
+            items.push(PageItem::Own(Arc::clone(message).numbered(number)));
             bytes += message.bytes();
         }
         if bytes >= PAGE_BYTES.get()

@@ -2,7 +2,8 @@
 //!
 //! A target recognizes duplicates by term and number. Data directories that are restored from copies give out old
 //! numbers again, but only under a new leader. So the leader's first command starts a term that no other copy has.
-//! Terms need format 4, so the same batch switches the partition to that format.
+//! Terms need format 4, so the same batch switches the partition to that format. It switches on the sharing of
+//! messages between outputs likewise.
 
 use bytes::Bytes;
 
@@ -15,17 +16,23 @@ use crate::store::wire::queue::encode_batch;
 #[derive(Default)]
 pub(super) struct OutputTerm {
     is_proposed: bool,
+    is_sharing_proposed: bool,
 }
 
 impl OutputTerm {
-    /// The command that starts the term. It is returned once, as soon as the cluster's format allows it.
+    /// The commands that start the term and the sharing. Each is returned once, as soon as the cluster's format
+    /// allows it.
     pub(super) fn take_command(&mut self, directory: &dyn QueueDirectory) -> Option<Bytes> {
-        if self.is_proposed {
-            return None;
+        let mut commands = Vec::new();
+        if !self.is_proposed {
+            commands =
+                vec![QueueCommand::BeginTerm(directory.new_output_term()?), QueueCommand::BeginLedgers];
+            self.is_proposed = true;
         }
-        let commands =
-            vec![QueueCommand::BeginTerm(directory.new_output_term()?), QueueCommand::BeginLedgers];
-        self.is_proposed = true;
-        Some(encode_batch(&QueueBatch { stamp: Stamp::default(), commands }))
+        if !self.is_sharing_proposed && directory.supports_output_sharing() {
+            commands.push(QueueCommand::BeginOutputSharing);
+            self.is_sharing_proposed = true;
+        }
+        (!commands.is_empty()).then(|| encode_batch(&QueueBatch { stamp: Stamp::default(), commands }))
     }
 }

@@ -207,6 +207,7 @@ fn command_to_wire(command: &QueueCommand, before: Option<&QueueCommand>) -> pb:
         QueueCommand::Change(id, change) => (id.0, change_to_wire(change)),
         QueueCommand::BeginTerm(term) => (0, Body::BeginTerm(*term)),
         QueueCommand::BeginLedgers => (0, Body::BeginLedgers(true)),
+        QueueCommand::BeginOutputSharing => (0, Body::BeginOutputSharing(true)),
         QueueCommand::Fence(node, stamp) => (0, Body::Fence(fence_to_wire(*node, *stamp))),
         QueueCommand::Taken(stamp) => (0, Body::Taken(stamp_to_wire(*stamp))),
     };
@@ -244,6 +245,7 @@ fn command_from_wire(
         Body::Fence(fence) => return Ok(QueueCommand::Fence(fence.node, stamp_from_wire(fence.stamp)?)),
         Body::BeginTerm(term) => return Ok(QueueCommand::BeginTerm(term)),
         Body::BeginLedgers(_) => return Ok(QueueCommand::BeginLedgers),
+        Body::BeginOutputSharing(_) => return Ok(QueueCommand::BeginOutputSharing),
         Body::Taken(stamp) => return Ok(QueueCommand::Taken(stamp_from_wire(Some(stamp))?)),
         Body::Attach(it) => {
             QueueChange::Attach { connection: stamp_from_wire(it.connection)?, node: it.node }
@@ -336,18 +338,35 @@ pub(in crate::store) fn encode_partition(state: &PartitionState, next_shared: u6
         shift: state.shift,
         term: state.term,
         has_ledgers: state.has_ledgers,
+        has_output_sharing: state.has_output_sharing,
     }
     .encode_to_vec()
     .into()
 }
 
 pub(in crate::store) fn decode_partition(bytes: Bytes) -> Result<(PartitionState, u64), WireError> {
-    let pb::PartitionRecord { taken, fences, first_number, next_shared, shift, term, has_ledgers } =
-        pb::PartitionRecord::decode(bytes)?;
+    let pb::PartitionRecord {
+        taken,
+        fences,
+        first_number,
+        next_shared,
+        shift,
+        term,
+        has_ledgers,
+        has_output_sharing,
+    } = pb::PartitionRecord::decode(bytes)?;
     let fences = fences.into_iter().map(|fence| Ok((fence.node, stamp_from_wire(fence.stamp)?)));
     let fences = fences.collect::<Result<_, WireError>>()?;
     Ok((
-        PartitionState { taken: stamp_from_wire(taken)?, fences, first_number, shift, term, has_ledgers },
+        PartitionState {
+            taken: stamp_from_wire(taken)?,
+            fences,
+            first_number,
+            shift,
+            term,
+            has_ledgers,
+            has_output_sharing,
+        },
         next_shared,
     ))
 }
@@ -399,14 +418,23 @@ pub(in crate::store) fn decode_queue(bytes: Bytes) -> Result<(QueueState, bool),
 #[derive(Debug)]
 pub(in crate::store) enum PageItem {
     Own(Arc<QueuedMessage>),
-    /// The number of a message that is stored once for several queues.
-    Shared(u64),
+    /// A message that is stored once for several queues.
+    Shared {
+        /// The number under which it is stored.
+        number: u64,
+        /// Its number in this queue, if it has an envelope.
+        envelope_number: Option<u64>,
+    },
 }
 
 pub(in crate::store) fn encode_page(items: &[PageItem]) -> Bytes {
     let item = |item: &PageItem| match item {
-        PageItem::Own(message) => pb::saved_page::Item { message: Some(message_to_wire(message)), shared: 0 },
-        PageItem::Shared(shared) => pb::saved_page::Item { message: None, shared: *shared },
+        PageItem::Own(message) => {
+            pb::saved_page::Item { message: Some(message_to_wire(message)), shared: 0, envelope_number: None }
+        }
+        &PageItem::Shared { number, envelope_number } => {
+            pb::saved_page::Item { message: None, shared: number, envelope_number }
+        }
     };
     pb::SavedPage { items: items.iter().map(item).collect() }.encode_to_vec().into()
 }
@@ -414,7 +442,7 @@ pub(in crate::store) fn encode_page(items: &[PageItem]) -> Bytes {
 pub(in crate::store) fn decode_page(bytes: Bytes) -> Result<Vec<PageItem>, WireError> {
     let item = |item: pb::saved_page::Item| match item.message {
         Some(message) => message_from_wire(message).map(PageItem::Own),
-        None => Ok(PageItem::Shared(item.shared)),
+        None => Ok(PageItem::Shared { number: item.shared, envelope_number: item.envelope_number }),
     };
     pb::SavedPage::decode(bytes)?.items.into_iter().map(item).collect()
 }

@@ -166,7 +166,7 @@ impl RecordRepair<'_> {
     fn message_bytes(&self, item: &PageItem) -> Option<u64> {
         match item {
             PageItem::Own(message) => Some(message.bytes() as u64),
-            PageItem::Shared(number) => self.shared.get(number).map(|shared| shared.bytes),
+            PageItem::Shared { number, .. } => self.shared.get(number).map(|shared| shared.bytes),
         }
     }
 
@@ -248,7 +248,7 @@ impl RecordRepair<'_> {
             let (last, items) = page?;
             let mut references = Vec::new();
             for (_, item) in items {
-                if let PageItem::Shared(number) = item
+                if let PageItem::Shared { number, .. } = item
                     && let Some(shared) = self.shared.get_mut(&number)
                 {
                     shared.references += 1;

@@ -10,6 +10,7 @@ use rookery_cluster::partitions::simulation::MemoryDisk;
 use rookery_cluster::partitions::{DigestScan as _, MachineRecords, Tree};
 
 use crate::domain::queue::command::{Discard, NewHead, QueueBatch, QueueChange, QueueCommand, TrimReason};
+use crate::domain::queue::envelope::{AppendPosition, MessageIdGenerator, MessageIdSource};
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::once::PublishTag;
 use crate::domain::queue::{QueueAddress, QueueId, QueuePosition, QueuedMessage, READ_AHEAD_MAX};
@@ -174,6 +175,52 @@ fn a_message_for_many_queues_is_saved_once_and_one_that_is_consumed_soon_never()
     bench.save();
     assert!((100_000..120_000).contains(&bench.bytes()), "{} bytes", bench.bytes());
     assert_eq!(bench.read(99, 0), [message(vec![7; 100_000])]);
+}
+
+/// A checkpoint copied a payload for each output, but counted it once.
+#[test]
+fn outputs_share_a_saved_message_from_format_11_on_and_copies_are_counted_before() {
+    let for_outputs = |byte| {
+        let plain = Arc::unwrap_or_clone(message(vec![byte; 5000]));
+        Arc::new(plain.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), None))
+    };
+    for (is_shared, copies) in [(false, 64), (true, 1)] {
+        let (mut bench, mut replica) = (Bench::new(), Bench::new());
+        let mut commands = vec![QueueCommand::BeginTerm(5)];
+        commands.extend(is_shared.then_some(QueueCommand::BeginOutputSharing));
+        // The first output is one message ahead.
+        commands.push(QueueCommand::Append(vec![QueueId(0)], for_outputs(1)));
+        commands.push(QueueCommand::BeginTerm(6));
+        commands.iter().for_each(|command| bench.apply_of(None, command.clone()));
+        commands.into_iter().for_each(|command| replica.apply_of(None, command));
+        bench.apply_of(None, QueueCommand::Append((0..64).map(QueueId).collect(), for_outputs(2)));
+        // A replica that has saved its own copy for each output.
+        (0..64)
+            .for_each(|id| replica.apply_of(None, QueueCommand::Append(vec![QueueId(id)], for_outputs(2))));
+
+        let places = |bench: &Bench, id| {
+            Vec::from_iter(
+                bench.read(id, 0).iter().map(|it| (it.payload[0], it.envelope.as_ref().unwrap().place)),
+            )
+        };
+        let at = |term, number| AppendPosition { term, number };
+        let expected = [vec![(1, at(5, 0)), (2, at(6, 1))], vec![(2, at(6, 0))]];
+        assert_eq!([places(&bench, 0), places(&bench, 63)], expected);
+        let counted = bench.saved.machine.unsaved_bytes();
+        assert_eq!(bench.digest(), replica.digest());
+        for bytes in [counted, bench.bytes()] {
+            assert!(
+                ((copies + 1) * 5000..(copies + 4) * 5000).contains(&bytes),
+                "{bytes} for {copies} copies"
+            );
+        }
+
+        let mut bench = Bench::open(bench.tree);
+        assert_eq!([places(&bench, 0), places(&bench, 63)], expected);
+        (0..64).for_each(|id| bench.change(id, QueueChange::Drop));
+        bench.save();
+        assert_eq!(bench.tree.scan(&[0], &[255]).count(), 1, "only the partition's own record stays");
+    }
 }
 
 #[test]
