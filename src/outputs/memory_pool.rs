@@ -2,7 +2,7 @@
 //!
 //! Each account has a guarantee, and may borrow what other accounts do not use. Its loan can be at most
 //! [`LOAN_FACTOR`] times the memory that remains free. So borrowers converge on equal loans without knowing of each
-//! other, and always leave room for an output that wakes up. The charges never exceed the total.
+//! other, and always leave room for an output that wakes up. The charges exceed the total only after it has shrunk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,23 +12,36 @@ use parking_lot::Mutex;
 const LOAN_FACTOR: usize = 4;
 /// The pool is short while less than this part of it is free.
 const SHORTAGE_DIVISOR: usize = 4;
+/// The pool is at most this part of the node's memory limit.
+const NODE_LIMIT_DIVISOR: u64 = 8;
 
 pub(crate) struct MemoryPool {
-    total: usize,
-    free: AtomicUsize,
+    configured: usize,
+    total: AtomicUsize,
+    used: AtomicUsize,
 }
 
 impl MemoryPool {
-    pub fn new(total: usize) -> Arc<Self> {
-        Arc::new(Self { total, free: AtomicUsize::new(total) })
+    pub fn new(configured: usize) -> Arc<Self> {
+        Arc::new(Self { configured, total: AtomicUsize::new(configured), used: AtomicUsize::new(0) })
+    }
+
+    /// Follows the node's memory limit, which can change at runtime.
+    pub fn fit_into(&self, limit_bytes: u64) {
+        let affordable = usize::try_from(limit_bytes / NODE_LIMIT_DIVISOR).unwrap_or(usize::MAX);
+        self.total.store(self.configured.min(affordable), Ordering::Relaxed);
     }
 
     pub fn total(&self) -> usize {
-        self.total
+        self.total.load(Ordering::Relaxed)
+    }
+
+    fn free(&self) -> usize {
+        self.total().saturating_sub(self.used.load(Ordering::Relaxed))
     }
 
     pub fn is_short(&self) -> bool {
-        self.free.load(Ordering::Relaxed) < self.total / SHORTAGE_DIVISOR
+        self.free() < self.total() / SHORTAGE_DIVISOR
     }
 
     /// An account that can take nothing until it gets its terms.
@@ -70,7 +83,12 @@ impl MemoryAccount {
     /// What the account holds, plus what it could add now.
     pub fn limit(&self) -> usize {
         let balance = self.balance.lock();
-        balance.held + balance.room(self.pool.free.load(Ordering::Relaxed))
+        balance.held + balance.room(self.pool.free())
+    }
+
+    /// The guarantee of an account whose output is alone on its node.
+    pub fn lone_guarantee(&self) -> usize {
+        self.pool.total() / 2
     }
 
     pub fn has_loan(&self) -> bool {
@@ -107,17 +125,18 @@ impl PoolCharge {
 
     fn take(&mut self, grant: impl Fn(&Balance, usize) -> usize) -> usize {
         let mut balance = self.account.balance.lock();
-        let pool = &self.account.pool.free;
-        let mut free = pool.load(Ordering::Relaxed);
+        let pool = &self.account.pool;
+        let mut used = pool.used.load(Ordering::Relaxed);
         loop {
-            let granted = grant(&balance, free);
-            match pool.compare_exchange_weak(free, free - granted, Ordering::Relaxed, Ordering::Relaxed) {
+            let granted = grant(&balance, pool.total().saturating_sub(used));
+            match pool.used.compare_exchange_weak(used, used + granted, Ordering::Relaxed, Ordering::Relaxed)
+            {
                 Ok(_) => {
                     balance.held += granted;
                     self.bytes += granted;
                     return granted;
                 }
-                Err(current) => free = current,
+                Err(current) => used = current,
             }
         }
     }
@@ -128,7 +147,7 @@ impl PoolCharge {
         if surplus > 0 {
             self.bytes -= surplus;
             self.account.balance.lock().held -= surplus;
-            self.account.pool.free.fetch_add(surplus, Ordering::Relaxed);
+            self.account.pool.used.fetch_sub(surplus, Ordering::Relaxed);
         }
     }
 }
@@ -169,7 +188,20 @@ mod tests {
             assert_eq!(charge.bytes(), TOTAL / 100);
         }
         drop((busy, waking));
-        assert_eq!(pool.free.load(Ordering::Relaxed), TOTAL);
+        assert_eq!(pool.free(), TOTAL);
+    }
+
+    /// Outputs took their 64 MiB however low the node's limit was.
+    #[test]
+    fn the_pool_follows_the_limit_of_the_node() {
+        let pool = MemoryPool::new(64 << 20);
+        let mut charge = pool.account().charge();
+        assert_eq!(charge.grow_within_guarantee(40 << 20), 40 << 20);
+        pool.fit_into(256 << 20);
+        assert!(pool.total() == 32 << 20 && pool.is_short());
+        assert_eq!(charge.grow_within_guarantee(1), 0);
+        pool.fit_into(u64::MAX);
+        assert_eq!(charge.grow_within_guarantee(usize::MAX), 24 << 20);
     }
 
     #[test]

@@ -13,7 +13,12 @@ cases!(web_conformance in conformance { brief_conditions(web) });
 cases!(postgres_conformance in conformance { brief_conditions(postgres) });
 cases!(mosquitto_conformance in conformance { brief_conditions(mosquitto) });
 
-cases!(refusals in refusals { items_continue, retry_after_holds_all_batches });
+cases!(refusals in refusals {
+    items_continue,
+    retry_after_holds_all_batches,
+    search_delays_no_other_publisher,
+    influx_names_its_invalid_lines,
+});
 cases!(containment in containment { invalid_answers, records_count_as_memory });
 cases!(borrowing in borrowing { beside_idle_outputs, from_a_target_that_is_down });
 cases!(kafka_leaders in kafka_leaders {

@@ -26,6 +26,7 @@ pub struct MemoryGuard {
     resumed: Mutex<ResumedSessions>,
     refusals: AtomicU64,
     unsaved_queue_bytes_max: AtomicU64,
+    limit_bytes: AtomicU64,
 }
 
 /// The connections that were admitted only because they resume a persistent session.
@@ -88,6 +89,7 @@ impl MemoryGuard {
         room.peers = peers.iter().copied().filter(|peer| peer.is_low()).collect();
         self.is_low.store(own.is_low(), Ordering::Relaxed);
         self.unsaved_queue_bytes_max.store(own.unsaved_queue_bytes_max(), Ordering::Relaxed);
+        self.limit_bytes.store(own.limit_bytes, Ordering::Relaxed);
         self.is_active.store(own.is_low() || !room.peers.is_empty(), Ordering::Relaxed);
     }
 
@@ -99,6 +101,11 @@ impl MemoryGuard {
     /// See [`MemoryUse::unsaved_queue_bytes_max`]; `None` before the first measurement.
     pub fn unsaved_queue_bytes_max(&self) -> Option<u64> {
         Some(self.unsaved_queue_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// This node's memory limit; `u64::MAX` if it is unknown.
+    pub fn limit_bytes(&self) -> u64 {
+        Some(self.limit_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
     }
 
     /// Whether this node should keep less data in flight.

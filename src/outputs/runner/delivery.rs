@@ -4,13 +4,19 @@
 //! | --- | --- |
 //! | the target is not ready | the unconfirmed records are retried after a pause; after a timeout in smaller requests |
 //! | a resource limit is exceeded | smaller requests follow at once; a single message is retried after a pause |
-//! | the content is refused | the request is halved until the record is found; its message becomes a dead letter |
-//! | unclear | the record is found likewise, and waits in its lane for [evidence](super::doubt) |
+//! | the content is refused | the batch is divided until the record is found; its message becomes a dead letter |
+//! | unclear | the request is halved until the record is found, which waits for [evidence](super::doubt) |
+//!
+//! A batch with refused content is first *split* by publisher into deliveries that run concurrently, so that no
+//! publisher waits while another's records are searched. Records that must stay in order are then halved.
 
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use rookery_egress::failure::{Blame, SendFailure};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout};
 
 use super::doubt::{PROBES_MAX, PROBING_MAX, QUICK_RETRY, RETRY, RecordDoubt, SendRetries, UNCLEAR_FAILURES};
@@ -18,6 +24,7 @@ use super::lanes::LaneBatch;
 use super::pending::PendingRecords;
 use super::rendering::render;
 use super::shared::{RunnerState, RunnerStopped};
+use super::suspects::{self, Suspicion};
 use crate::pace::now;
 use crate::targets::contract::SendReceipts;
 
@@ -36,6 +43,10 @@ struct Delivery {
     unclear_since: Option<u64>,
     /// The version of the lanes against which the pending records were checked.
     lanes_version: u64,
+    /// Whether the target has refused content, and has accepted nothing from this delivery since.
+    follows_refusal: bool,
+    /// The pending records after a split. Each group continues as a delivery of its own.
+    groups: Vec<PendingRecords>,
 }
 
 /// The result of one request.
@@ -51,45 +62,71 @@ pub(super) async fn deliver(state: Arc<RunnerState>, batch: LaneBatch) {
     let is_one_by_one = batch.doubt.is_some() || state.renderer.definition.is_one_by_one();
     // The message in doubt may have no records any more, for example because it has expired.
     let doubt = batch.doubt.filter(|_| !rendered.messages[0].records.is_empty());
-    let mut delivery = Delivery {
-        pending: PendingRecords::new(Arc::clone(&state), rendered),
-        state,
-        parts: Vec::new(),
-        retries: None,
-        is_one_by_one,
-        doubt: doubt.map(|doubt| *doubt),
-        unclear_since: None,
-        lanes_version: 0,
-    };
-    let _stopped = delivery.run().await;
+    let whole = Delivery::new(&state, PendingRecords::new(Arc::clone(&state), rendered));
+    let whole = Delivery { is_one_by_one, doubt: doubt.map(|doubt| *doubt), ..whole };
+    let mut running = FuturesUnordered::new();
+    running.push(whole.run());
+    while let Some(ended) = running.next().await {
+        for group in ended.unwrap_or_default() {
+            running.push(Delivery { follows_refusal: true, ..Delivery::new(&state, group) }.run());
+        }
+        if !running.is_empty() {
+            // The delivery may have returned messages to their lanes.
+            state.changed.notify_one();
+        }
+    }
 }
 
 impl Delivery {
-    async fn run(&mut self) -> Result<(), RunnerStopped> {
+    fn new(state: &Arc<RunnerState>, pending: PendingRecords) -> Self {
+        Self {
+            state: Arc::clone(state),
+            pending,
+            parts: Vec::new(),
+            retries: None,
+            is_one_by_one: false,
+            doubt: None,
+            unclear_since: None,
+            lanes_version: 0,
+            follows_refusal: false,
+            groups: Vec::new(),
+        }
+    }
+
+    /// Returns the groups into which the records were split, if they were.
+    async fn run(mut self) -> Result<Vec<PendingRecords>, RunnerStopped> {
         self.skip_doubt_if_requested();
         loop {
             self.pending.settle().await?;
             if self.pending.len() == 0 {
-                return Ok(());
+                return Ok(self.groups);
             }
-            self.state.until_allowed_to_send().await?;
+            let permit = self.state.until_allowed_to_send().await?;
             let version = self.state.lanes.lock().version();
             if std::mem::replace(&mut self.lanes_version, version) != version && self.pending.drop_moved() {
                 self.parts.clear();
                 self.doubt = None;
             } else if !self.skip_doubt_if_requested() {
-                self.send_next_part().await?;
+                self.send_next_part(permit).await?;
             }
         }
     }
 
-    async fn send_next_part(&mut self) -> Result<(), RunnerStopped> {
+    async fn send_next_part(&mut self, permit: OwnedSemaphorePermit) -> Result<(), RunnerStopped> {
         let is_alone = self.doubt.is_some() || self.is_one_by_one;
-        let wanted = self.parts.pop().unwrap_or(usize::MAX);
+        let mut wanted = self.parts.pop().unwrap_or(usize::MAX);
+        // Halving would take two requests for each record of a source that sends nothing valid.
+        if self.follows_refusal && self.suspicion(0) == Suspicion::Constant {
+            let unit = self.pending.unit_end(0);
+            self.push_part(wanted.min(self.pending.len()).saturating_sub(unit));
+            wanted = unit;
+        }
         let part = self.pending.request_length(if is_alone { 1 } else { wanted });
         let count = self.pending.request_length(self.fitting(part));
         let Answer { confirmed, failure } = self.request(0..count).await;
+        drop(permit);
         if confirmed > 0 {
+            self.follows_refusal = false;
             self.retries = None;
             self.doubt = None;
         }
@@ -188,13 +225,17 @@ impl Delivery {
             Blame::Unclear => {
                 self.unclear_since.get_or_insert(self.state.evidence.last_request());
             }
-            Blame::Content => {}
+            Blame::Content => self.follows_refusal = true,
         }
         let unit = self.pending.unit_end(0);
         if count > unit && !is_located {
-            let half = self.pending.request_length(count.div_ceil(2));
-            self.push_part(part - half);
-            self.push_part(half);
+            if failure.blame == Blame::Content
+                && let Some(groups) = self.independent_groups()
+            {
+                self.groups = self.pending.split(groups);
+            } else {
+                self.halve(part, count);
+            }
             return Ok(());
         }
         self.push_part(part - unit);
@@ -203,6 +244,33 @@ impl Delivery {
             _ => self.doubt_first(failure).await?,
         }
         Ok(())
+    }
+
+    fn suspicion(&self, position: usize) -> Suspicion {
+        self.state.lanes.lock().suspicion(self.pending.source(position))
+    }
+
+    /// The group of each pending record, if they can be divided into groups that need no order between them.
+    fn independent_groups(&self) -> Option<Vec<usize>> {
+        let is_strictly_ordered = self.state.target.transactional().is_some();
+        let records = (0..self.pending.len()).map(|position| {
+            let source = self.pending.source(position);
+            let publisher = if is_strictly_ordered { "" } else { source.publisher() };
+            ((source.lane.partition, publisher), self.suspicion(position) != Suspicion::None)
+        });
+        suspects::groups(records, self.state.parallel)
+    }
+
+    /// Divides a part whose first `count` records have failed together. If only some are suspects, this halves the
+    /// suspects instead, and the middle one gets a request of its own.
+    fn halve(&mut self, part: usize, count: usize) {
+        let suspects: Vec<usize> = (0..count).filter(|it| self.suspicion(*it) != Suspicion::None).collect();
+        let middle = suspects.get(suspects.len() / 2).copied().filter(|_| suspects.len() < count);
+        let half = self.pending.request_length(middle.unwrap_or_else(|| count.div_ceil(2)));
+        let rest = if middle.is_some_and(|it| it >= half) { self.pending.unit_end(half) } else { half };
+        self.push_part(part - rest);
+        self.push_part(rest - half);
+        self.push_part(half);
     }
 
     /// Pauses before the first `count` records are sent again, unless `retry` or an operator gives up on them.
@@ -320,7 +388,7 @@ impl Delivery {
         let mut failures = vec![first_failure.clone()];
         let mut start = self.pending.unit_end(0);
         while start < self.pending.len() && failures.len() <= PROBES_MAX && now() < deadline {
-            state.until_allowed_to_send().await?;
+            let _permit = state.until_allowed_to_send().await?;
             let end = self.pending.unit_end(start);
             let failure = if let Some(target) = state.target.transactional() {
                 let number = state.evidence.start_request();

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::doubt::{PROBES_MAX, RecordDoubt};
 use super::read_ahead::{LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, ReadAhead};
+use super::suspects::{Suspects, Suspicion};
 use crate::definition::BatchLimits;
 use crate::record::device_of;
 use crate::targets::contract::RecordOutcome;
@@ -24,6 +25,9 @@ use crate::targets::contract::RecordOutcome;
 const HOLDS_MAX: usize = 4;
 /// How many topics of blamed messages a lane remembers. At the limit, one is evicted.
 const BLAMED_TOPICS_MAX: usize = 256;
+/// How many lanes may hold a page for which the pool has no room. With two, a large message in doubt can be compared
+/// with another.
+const OVERDRAWN_LANES_MAX: usize = 2;
 
 /// Identifies a lane. `generation` changes each time this node starts reading the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +90,7 @@ struct Lane {
     holds: Vec<Hold>,
     /// The topics whose latest message was blamed for an unclear failure.
     blamed_topics: BTreeSet<Bytes>,
+    suspects: Suspects,
     /// How many messages are in a batch.
     lent: usize,
     /// The memory used by all waiting, held and lent messages.
@@ -162,6 +167,9 @@ pub(super) struct Lanes {
     generations: u64,
     /// Whether a message in doubt holds back its whole lane.
     is_strictly_ordered: bool,
+    /// The partitions whose last page did not fit into the pool. The first [`OVERDRAWN_LANES_MAX`] may keep that page.
+    /// The others have dropped it, and read it again in this order.
+    overdrawn: VecDeque<u16>,
 }
 
 impl Lanes {
@@ -178,6 +186,7 @@ impl Lanes {
     pub fn set_partitions(&mut self, partitions: u64) {
         self.generations += 1;
         self.lanes.retain(|partition, _| partitions >> partition & 1 == 1);
+        self.overdrawn.retain(|partition| partitions >> partition & 1 == 1);
         for partition in rookery_engine::domain::queue::copies::each_partition(partitions) {
             if !self.lanes.contains_key(&partition) {
                 self.begin(partition);
@@ -212,7 +221,13 @@ impl Lanes {
     /// positions. The caller must start the reads.
     pub fn begin_reading(&mut self, memory: &mut ReadAhead) -> Vec<LaneRead> {
         let begin = |(partition, lane): (&u16, &mut Lane)| {
-            let limits = memory.begin(&mut lane.reads, lane.weight)?;
+            let turn = self.overdrawn.iter().position(|it| it == partition);
+            if turn.is_some_and(|turn| turn >= OVERDRAWN_LANES_MAX || !lane.reads.covers(lane.weight)) {
+                return None;
+            }
+            let mut limits = memory.begin(&mut lane.reads, lane.weight)?;
+            // If the queue has been purged, a long poll would keep the turn.
+            limits.waits &= turn.is_none();
             Some(LaneRead {
                 lane: LaneId { partition: *partition, generation: lane.generation },
                 from: lane.next,
@@ -222,11 +237,32 @@ impl Lanes {
         self.lanes.iter_mut().filter_map(begin).collect()
     }
 
+    /// Ends a lane's read, and returns whether the lane may keep the page.
+    fn admit(&mut self, id: LaneId, page: Option<&QueuePage>, memory: &mut ReadAhead) -> bool {
+        let Some(lane) = self.lane(id) else { return false };
+        lane.reads.finish(page);
+        let added = page.map_or(0, |page| page.bytes() + page.messages.len() * MESSAGE_OVERHEAD_BYTES);
+        if memory.cover(&mut lane.reads, lane.weight + added) {
+            self.overdrawn.retain(|partition| *partition != id.partition);
+            return true;
+        }
+        if !self.overdrawn.contains(&id.partition) {
+            self.overdrawn.push_back(id.partition);
+        }
+        self.overdrawn.iter().take(OVERDRAWN_LANES_MAX).any(|partition| *partition == id.partition)
+    }
+
     /// Completes a read. `page` is `None` if the read failed.
-    pub fn add_page(&mut self, id: LaneId, page: Option<QueuePage>, read_at: Instant) {
+    pub fn add_page(
+        &mut self,
+        id: LaneId,
+        page: Option<QueuePage>,
+        read_at: Instant,
+        memory: &mut ReadAhead,
+    ) {
+        let is_admitted = self.admit(id, page.as_ref(), memory);
+        let Some(page) = page.filter(|page| is_admitted && !page.messages.is_empty()) else { return };
         let Some(lane) = self.lane(id) else { return };
-        lane.reads.finish(page.as_ref());
-        let Some(page) = page.filter(|page| !page.messages.is_empty()) else { return };
         // The position went backwards, so the partition was lost and recreated.
         if lane.next.is_some_and(|next| page.first < next) {
             return self.begin(id.partition);
@@ -298,13 +334,21 @@ impl Lanes {
     /// Marks a lent message as finished. Returns whether its lane has no other lent messages.
     pub fn settle(&mut self, done: &LaneMessage) -> bool {
         let Some(lane) = self.lane(done.lane) else { return false };
+        let was_overdrawn = !lane.reads.covers(lane.weight);
         lane.lent -= 1;
         lane.weight -= done.weight();
         if done.error.is_none() {
             lane.blamed_topics.remove(&done.message.topic);
+            lane.suspects.note_accepted(&done.message);
+        } else {
+            lane.suspects.note_dead_letter(&done.message);
         }
         push_merged(&mut lane.done, (done.place.clone(), done.message.at));
-        lane.lent == 0
+        let is_idle = lane.lent == 0;
+        if was_overdrawn && lane.reads.covers(lane.weight) {
+            self.overdrawn.retain(|partition| *partition != done.lane.partition);
+        }
+        is_idle
     }
 
     /// Returns a lent message to the front of its lane. A batch returns its messages last to first.
@@ -343,6 +387,11 @@ impl Lanes {
         self.lane(message.lane).is_some_and(|lane| lane.blamed_topics.contains(&message.message.topic))
     }
 
+    pub fn suspicion(&self, message: &LaneMessage) -> Suspicion {
+        let lane = self.lanes.get(&message.lane.partition);
+        lane.map_or(Suspicion::None, |lane| lane.suspects.suspicion(&message.message))
+    }
+
     pub fn has_done(&self) -> bool {
         self.lanes.values().any(|lane| !lane.done.is_empty())
     }
@@ -361,142 +410,5 @@ impl Lanes {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use rookery_engine::domain::id::DeviceId;
-    use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
-    use rookery_engine::mqtt::qos::QoS;
-
-    use super::*;
-    use crate::memory_pool::MemoryPool;
-    use crate::runner::doubt::{RETRY, SendRetries};
-    use rookery_egress::failure::SendFailure;
-
-    const LIMITS: BatchLimits = BatchLimits { messages: 3, bytes: 1000, wait: Duration::from_secs(1) };
-
-    fn at(number: u64) -> QueuePosition {
-        QueuePosition { number, offset: number }
-    }
-
-    fn read(lanes: &mut Lanes) -> Vec<LaneId> {
-        let mut memory = ReadAhead::new(&MemoryPool::new(64 << 20));
-        memory.set_terms(32 << 20, true, lanes.len());
-        lanes.begin_reading(&mut memory).iter().map(|read| read.lane).collect()
-    }
-
-    /// Completes each requested read with these messages, and starts the next reads.
-    fn feed(lanes: &mut Lanes, asked: &[LaneId], numbers: Range<u64>, now: Instant) {
-        let message = Arc::new(QueuedMessage::new(
-            Timestamp::default(),
-            "t".into(),
-            QoS::AtLeastOnce,
-            Bytes::new(),
-            Bytes::new(),
-        ));
-        let messages: Vec<_> = numbers.clone().map(|_| Arc::clone(&message)).collect();
-        for id in asked {
-            lanes.add_page(
-                *id,
-                Some(QueuePage {
-                    first: at(numbers.start),
-                    messages: messages.clone(),
-                    ..QueuePage::default()
-                }),
-                now,
-            );
-        }
-        read(lanes);
-    }
-
-    fn batch(lanes: &mut Lanes, now: Instant) -> Vec<LaneMessage> {
-        if let Gathered::Batch(batch) = lanes.gather(LIMITS, false, now) {
-            batch.messages
-        } else {
-            Vec::new()
-        }
-    }
-
-    fn places(batch: &[LaneMessage]) -> Vec<(u16, u64)> {
-        batch.iter().map(|it| (it.lane.partition, it.place.start.number)).collect()
-    }
-
-    #[test]
-    fn a_lane_is_in_one_batch_at_a_time_and_acknowledges_only_what_is_done() {
-        let (mut lanes, now) = (Lanes::default(), Instant::now());
-        lanes.set_partitions(0b11);
-        let asked = read(&mut lanes);
-        feed(&mut lanes, &asked, 5..7, now);
-        let mut first = batch(&mut lanes, now);
-        assert_eq!(places(&first), [(0, 5), (0, 6), (1, 5)]);
-        assert!(batch(&mut lanes, now + LIMITS.wait).is_empty() && !lanes.has_done());
-        lanes.give_back(first.pop().unwrap());
-        assert!(!lanes.settle(&first[0]));
-        assert_eq!(lanes.take_done(), [(0, vec![at(5)..at(6)], Timestamp::default())]);
-        assert!(matches!(lanes.gather(LIMITS, false, now), Gathered::Until(due) if due == now + LIMITS.wait));
-        assert_eq!(places(&batch(&mut lanes, now + LIMITS.wait)), [(1, 5), (1, 6)]);
-    }
-
-    #[test]
-    fn a_message_in_doubt_holds_back_its_publisher_or_a_strictly_ordered_lane() {
-        let message = |device| {
-            let empty = Bytes::new;
-            let plain =
-                QueuedMessage::new(Timestamp::default(), "t".into(), QoS::AtLeastOnce, empty(), empty());
-            Arc::new(plain.enveloped(
-                &MessageIdGenerator::default(),
-                MessageIdSource::Node(1),
-                Some(&DeviceId::new(device)),
-            ))
-        };
-        for (is_strict, overtaking, held) in
-            [(false, vec![1, 3], vec![0, 2]), (true, vec![], vec![0, 1, 2, 3])]
-        {
-            let numbers =
-                |batch: &[LaneMessage]| batch.iter().map(|it| it.place.start.number).collect::<Vec<_>>();
-            let mut lanes = Lanes::new(is_strict);
-            let now = Instant::now();
-            lanes.set_partitions(1);
-            let id = read(&mut lanes)[0];
-            let page =
-                QueuePage { messages: ["a", "b", "a", "b"].map(message).into(), ..QueuePage::default() };
-            lanes.add_page(id, Some(page), now);
-            let failed = batch(&mut lanes, now);
-            let doubt = RecordDoubt {
-                retries: SendRetries::new(&Arc::default(), RETRY),
-                failure: SendFailure::not_ready("send", "500"),
-                since_request: 0,
-                failures_with_evidence: 0,
-            };
-            lanes.hold(&failed[0], doubt, now + LIMITS.wait);
-            failed.into_iter().rev().for_each(|message| lanes.give_back(message));
-            let others = batch(&mut lanes, now);
-            assert_eq!(numbers(&others), overtaking);
-            for message in &others {
-                lanes.settle(message);
-            }
-            let acknowledged = lanes.take_done().into_iter().flat_map(|(_, ranges, _)| ranges);
-            assert!(acknowledged.flat_map(|range| range.start.number..range.end.number).eq(overtaking));
-            assert_eq!(numbers(&batch(&mut lanes, now + LIMITS.wait)), held);
-        }
-    }
-
-    #[test]
-    fn reads_from_before_a_partition_moved_or_restarted_are_never_acknowledged() {
-        for begins_anew in [false, true] {
-            let (mut lanes, now) = (Lanes::default(), Instant::now());
-            lanes.set_partitions(1);
-            let asked = read(&mut lanes);
-            feed(&mut lanes, &asked, 5..8, now);
-            let old = batch(&mut lanes, now);
-            if begins_anew {
-                feed(&mut lanes, &asked, 0..9, now);
-            } else {
-                lanes.set_partitions(0);
-                lanes.set_partitions(1);
-            }
-            old.iter().for_each(|it| assert!(!lanes.settle(it)));
-            assert!(!lanes.has_done() && !lanes.has(old[0].lane));
-        }
-    }
-}
+#[path = "lanes_tests.rs"]
+mod tests;

@@ -8,8 +8,6 @@ use crate::memory_pool::{MemoryAccount, MemoryPool, PoolCharge};
 
 pub(super) struct RecordMemory {
     pub account: Arc<MemoryAccount>,
-    /// The limit of an output that is alone on its node.
-    lone_bytes_max: usize,
     /// Can exceed what the account holds, because a batch always has the records of at least one message.
     used: watch::Sender<usize>,
 }
@@ -23,7 +21,7 @@ pub(super) struct MemoryCharge {
 
 impl RecordMemory {
     pub fn new(pool: &Arc<MemoryPool>) -> Self {
-        Self { account: pool.account(), lone_bytes_max: pool.total() / 2, used: watch::Sender::new(0) }
+        Self { account: pool.account(), used: watch::Sender::new(0) }
     }
 
     /// Also wakes a waiting batch, because the pool may have more room by now.
@@ -33,7 +31,7 @@ impl RecordMemory {
     }
 
     pub fn limit(&self) -> usize {
-        self.account.limit().min(self.lone_bytes_max).max(1)
+        self.account.limit().min(self.account.lone_guarantee()).max(1)
     }
 
     pub fn free(&self) -> usize {

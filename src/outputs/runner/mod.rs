@@ -3,7 +3,8 @@
 //! memory for them.
 //!
 //! A delivery begins with [`rendering`], within the output's [`memory`]. It tracks its [`pending`] records, and weighs
-//! the evidence for a record in [`doubt`]. [`shared`] is the state that all batches have in common.
+//! the evidence for a record in [`doubt`]. After a rejection, [`suspects`] guide its search for the bad records.
+//! [`shared`] is the state that all batches have in common.
 
 mod delivery;
 mod doubt;
@@ -14,6 +15,7 @@ mod progress;
 mod read_ahead;
 mod rendering;
 mod shared;
+mod suspects;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -28,7 +30,7 @@ use rookery_engine::domain::queue::command::{QueueChange, QueueCommand};
 use rookery_engine::domain::queue::copies::each_partition;
 use rookery_engine::domain::queue::feed::QueuePage;
 use rookery_engine::store::queues::{PendingRequest, QueueRead};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
@@ -161,7 +163,9 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             Some(first) = answers.recv() => {
                 let (mut lanes, now) = (state.lanes.lock(), now());
                 let more = std::iter::from_fn(|| answers.try_recv().ok());
-                [first].into_iter().chain(more).for_each(|(lane, page)| lanes.add_page(lane, page, now));
+                for (lane, page) in [first].into_iter().chain(more) {
+                    lanes.add_page(lane, page, now, &mut runner.read_ahead);
+                }
             }
             Some(ended) = runner.batches.join_next() => ended?,
             () = state.changed.notified() => {}
@@ -194,6 +198,7 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
                 let renderer = Renderer::new(definition, output.space.clone(), output.id.to_string());
                 let lanes = Lanes::new(target.transactional().is_some()).into();
                 let memory = RecordMemory::new(&host.memory);
+                let parallel = renderer.definition.parallel.min(target.parallel_max());
                 return RunnerState {
                     host,
                     output,
@@ -204,6 +209,8 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
                     secrets,
                     lanes,
                     memory,
+                    parallel,
+                    requests: Arc::new(Semaphore::new(parallel)),
                     rendering: TurnQueue::default(),
                     values: ValueMemory::default(),
                     pace: Arc::default(),
@@ -270,7 +277,7 @@ impl Runner {
         // A batch that waits to be filled would keep its loan for up to an hour.
         let wait = if self.must_repay() { Duration::ZERO } else { definition.batch.wait };
         let limits = BatchLimits { wait, ..definition.batch };
-        while self.batches.len() < definition.parallel.min(self.state.target.parallel_max()) {
+        while self.batches.len() < self.state.parallel {
             let gathered = self.state.lanes.lock().gather(limits, definition.is_one_by_one(), now());
             match gathered {
                 Gathered::Batch(batch) => drop(self.batches.spawn(deliver(Arc::clone(&self.state), batch))),

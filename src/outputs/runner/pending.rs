@@ -36,7 +36,8 @@ pub(super) struct PendingRecords {
     records: VecDeque<RecordIndex>,
     /// The messages that are finished and not yet settled.
     finished: Vec<usize>,
-    _charge: MemoryCharge,
+    /// Shared by the parts of a batch that was split.
+    charge: Arc<MemoryCharge>,
 }
 
 impl PendingRecords {
@@ -58,7 +59,31 @@ impl PendingRecords {
                 finished.push(message);
             }
         }
-        Self { state, messages, counts, records, finished, _charge: charge }
+        Self { state, messages, counts, records, finished, charge: Arc::new(charge) }
+    }
+
+    /// Moves each pending record to the part that `groups` names for it. The records of a message must be in one group,
+    /// and the finished messages must be settled.
+    pub fn split(&mut self, groups: Vec<usize>) -> Vec<Self> {
+        debug_assert!(self.finished.is_empty(), "a finished message belongs to no part");
+        let mut messages: Vec<_> = std::mem::take(&mut self.messages).into_iter().map(Some).collect();
+        let mut parts = BTreeMap::new();
+        for (index, group) in std::mem::take(&mut self.records).into_iter().zip(groups) {
+            let part = parts.entry(group).or_insert_with(|| Self {
+                state: Arc::clone(&self.state),
+                messages: Vec::new(),
+                counts: Vec::new(),
+                records: VecDeque::new(),
+                finished: Vec::new(),
+                charge: Arc::clone(&self.charge),
+            });
+            if let Some(message) = messages[index.message].take() {
+                part.messages.push(message);
+                part.counts.push(self.counts[index.message]);
+            }
+            part.records.push_back(RecordIndex { message: part.messages.len() - 1, ..index });
+        }
+        parts.into_values().collect()
     }
 
     pub fn len(&self) -> usize {

@@ -41,13 +41,18 @@ pub(super) struct LaneReads {
     in_flight: Option<PageLimits>,
     /// Whether the last page was full.
     has_backlog: bool,
-    /// The lane's part of [`ReadAhead::charge`]. A message that exceeds its page is not charged in full.
+    /// The lane's part of [`ReadAhead::charge`]. Only an overdrawn lane holds more.
     charged: usize,
 }
 
 impl LaneReads {
     pub fn is_reading(&self) -> bool {
         self.in_flight.is_some()
+    }
+
+    /// Whether the lane's messages, which have this weight, are charged in full.
+    pub fn covers(&self, weight: usize) -> bool {
+        weight <= self.charged
     }
 
     /// Completes the read in flight. `page` is `None` if the read failed.
@@ -63,8 +68,6 @@ impl LaneReads {
 pub(super) struct ReadAhead {
     pub account: Arc<MemoryAccount>,
     charge: PoolCharge,
-    /// The guarantee of an output that is alone on its node.
-    lone_bytes: usize,
     /// The weight of a page within the guarantee.
     own_page: usize,
     /// The weight of the largest page that the output may borrow for.
@@ -74,14 +77,14 @@ pub(super) struct ReadAhead {
 impl ReadAhead {
     pub fn new(pool: &Arc<MemoryPool>) -> Self {
         let account = pool.account();
-        Self { charge: account.charge(), account, lone_bytes: pool.total() / 2, own_page: 0, largest_page: 0 }
+        Self { charge: account.charge(), account, own_page: 0, largest_page: 0 }
     }
 
     pub fn set_terms(&mut self, guarantee: usize, may_borrow: bool, lanes: usize) {
         self.account.set_terms(guarantee, may_borrow);
         let page = |bytes: usize| (bytes / lanes.max(1) / PAGES_PER_LANE).min(2 * PAGE_BYTES_MAX);
         self.own_page = page(guarantee);
-        self.largest_page = if may_borrow { page(self.lone_bytes) } else { self.own_page };
+        self.largest_page = if may_borrow { page(self.account.lone_guarantee()) } else { self.own_page };
     }
 
     /// Returns the memory of finished messages and reads to the pool. Takes all lanes, each with its messages' weight.
@@ -108,6 +111,18 @@ impl ReadAhead {
         lane.charged += self.charge.bytes() - before;
         lane.in_flight = Some(limits);
         Some(limits)
+    }
+
+    /// Charges a lane whose messages have this weight in full, if the pool has room. A page ends with the message that
+    /// reaches its size, so it can exceed its reservation.
+    pub fn cover(&mut self, lane: &mut LaneReads, weight: usize) -> bool {
+        let (before, missing) = (self.charge.bytes(), weight.saturating_sub(lane.charged));
+        if missing > 0 && self.charge.grow(missing) < missing {
+            self.charge.shrink_to(before);
+            return false;
+        }
+        lane.charged += missing;
+        true
     }
 
     fn borrowed_page(&mut self, lane: &LaneReads, weight: usize) -> Option<PageLimits> {

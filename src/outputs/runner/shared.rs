@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rookery_egress::failure::SendFailure;
 use rookery_egress::secrets::Secrets;
 use rookery_engine::domain::output::Output;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::doubt::TargetEvidence;
 use super::lanes::Lanes;
@@ -34,6 +34,10 @@ pub(super) struct RunnerState {
     pub secrets: Secrets,
     pub lanes: Mutex<Lanes>,
     pub memory: RecordMemory,
+    /// The maximum number of batches, and of requests in flight.
+    pub parallel: usize,
+    /// Has a permit for each request in flight. A batch that is searched for rejected records can take several.
+    pub requests: Arc<Semaphore>,
     /// The batches that are being rendered.
     pub rendering: TurnQueue,
     pub values: ValueMemory,
@@ -58,8 +62,10 @@ impl RunnerState {
         }
     }
 
-    /// Waits until the node has a lease, and any pause that the target has asked for is over.
-    pub async fn until_allowed_to_send(&self) -> Result<(), RunnerStopped> {
+    /// Waits until another request may be in flight, the node has a lease, and any pause that the target has asked for
+    /// is over. The caller keeps the permit until its request has ended.
+    pub async fn until_allowed_to_send(&self) -> Result<OwnedSemaphorePermit, RunnerStopped> {
+        let permit = Arc::clone(&self.requests).acquire_owned().await.expect("the semaphore is never closed");
         let lease = &self.host.environment.lease;
         if *self.is_stopping.borrow() || !lease.is_valid() || now() < self.pace.paused_until() {
             let trouble = OngoingFailure::new(&self.health);
@@ -69,6 +75,6 @@ impl RunnerState {
             self.unless_stopping(self.pace.until_resumed()).await?;
             self.unless_stopping(lease.until_valid()).await?;
         }
-        Ok(())
+        Ok(permit)
     }
 }

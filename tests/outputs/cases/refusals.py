@@ -1,10 +1,12 @@
 """A target that refuses or delays some records costs only those records."""
 
 import itertools
+import json
+import threading
 import time
 
 from clients import PASSWORD
-from plant import Plant, check_arrivals, numbered, payload_of
+from plant import DEVICES, Plant, check_arrivals, grouped, numbered, payload_of
 from receiver import Receiver
 from stage import same, until
 
@@ -34,6 +36,63 @@ def retry_after_holds_all_batches(stage):
     plant.publish_from_all([1])
     plant.until_status(waiting=0, sent=5)
     assert times[1] - times[0] >= 3, times
+
+
+def search_delays_no_other_publisher(stage):
+    """The halves of a rejected batch were sent one after another, and each bad record began a new search."""
+    may_answer = threading.Event()
+    stage.callback(may_answer.set)
+
+    def judge(request):
+        if {it["device"] for it in request.json()} == {"d2"}:
+            may_answer.wait()
+        return 422 if b"bad" in request.body else 200
+
+    def arrivals():
+        return grouped((it["device"], it["n"]) for request in receiver.accepted() for it in request.json())
+
+    def publish(values_of_d2, numbers):
+        for device in DEVICES:
+            plant.client(device).publish(*numbered(values_of_d2 if device == "d2" else numbers))
+
+    plant, receiver = Plant(stage), Receiver(stage, judge)
+    fields, healthy = {"device": "device.id", "n": "json.n"}, [it for it in DEVICES if it != "d2"]
+    plant.apply(out=receiver.output({"body": "array"}, fields=fields, batch={"messages": 32, "wait": "1h"}))
+    publish([0, 1, "bad", 3, 4, 5, "bad", "bad"], range(8))
+    until(lambda: arrivals() == {it: list(range(8)) for it in healthy}, arrivals)
+    may_answer.set()
+    plant.until_status(state="ok", waiting=0, sent=29, dead=3)
+    same(arrivals()["d2"], [0, 1, 3, 4, 5])
+
+    # The whole batch, the healthy devices together, and each bad record.
+    before = len(receiver.requests)
+    publish(["bad"] * 8, range(8, 16))
+    plant.until_status(state="ok", waiting=0, sent=53, dead=11)
+    same(sorted(len(it.json()) for it in receiver.requests[before:]), [1] * 8 + [24, 32])
+    same([arrivals()[it] for it in healthy], [list(range(16))] * 3)
+    same(len(plant.dead_letters()), 11)
+
+
+def influx_names_its_invalid_lines(stage):
+    """InfluxDB 3 has stored the other lines, which were searched and sent again nevertheless."""
+    token = "a-token-that-must-stay-secret"
+
+    def judge(request):
+        invalid = [
+            {"line_number": number, "error_message": f"line {number} of {token} has a string"}
+            for number, line in enumerate(request.body.splitlines(), 1)
+            if b"bad" in line
+        ]
+        return 400, {}, json.dumps({"error": "partial write of line protocol occurred", "data": invalid}).encode()
+
+    plant, receiver = Plant(stage), Receiver(stage, judge)
+    influx = {"url": receiver.url, "measurement": "readings", "token": stage.secret(token)}
+    plant.apply(out={"fields": {"n": "json.n"}, "influx": influx, "batch": {"messages": 5, "wait": "1h"}})
+    plant.client().publish(*numbered([0, "bad 1", 2, 3, "bad 4"]))
+    plant.until_status(state="ok", waiting=0, sent=3, dead=2)
+    same(len(receiver.requests), 1)
+    letters = {json.loads(payload_of(it))["n"]: it["error"].split(": ")[-1] for it in plant.dead_letters()}
+    same(letters, {"bad 1": "line 2 of [secret] has a string", "bad 4": "line 5 of [secret] has a string"})
 
 
 def doubt_blocks_one_publisher(stage):

@@ -1,0 +1,175 @@
+//! Tests of lanes.
+
+use std::time::Duration;
+
+use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
+use rookery_engine::mqtt::qos::QoS;
+
+use super::*;
+use crate::memory_pool::MemoryPool;
+use crate::runner::doubt::{RETRY, SendRetries};
+use rookery_egress::failure::SendFailure;
+
+const LIMITS: BatchLimits = BatchLimits { messages: 3, bytes: 1000, wait: Duration::from_secs(1) };
+
+fn at(number: u64) -> QueuePosition {
+    QueuePosition { number, offset: number }
+}
+
+fn ample_memory(lanes: &Lanes) -> ReadAhead {
+    let mut memory = ReadAhead::new(&MemoryPool::new(64 << 20));
+    memory.set_terms(32 << 20, true, lanes.len());
+    memory
+}
+
+fn read(lanes: &mut Lanes) -> Vec<LaneId> {
+    let mut memory = ample_memory(lanes);
+    lanes.begin_reading(&mut memory).iter().map(|read| read.lane).collect()
+}
+
+/// Completes each requested read with these messages, and starts the next reads.
+fn feed(lanes: &mut Lanes, asked: &[LaneId], numbers: Range<u64>, now: Instant) {
+    let message = Arc::new(QueuedMessage::new(
+        Timestamp::default(),
+        "t".into(),
+        QoS::AtLeastOnce,
+        Bytes::new(),
+        Bytes::new(),
+    ));
+    let messages: Vec<_> = numbers.clone().map(|_| Arc::clone(&message)).collect();
+    let mut memory = ample_memory(lanes);
+    for id in asked {
+        lanes.add_page(
+            *id,
+            Some(QueuePage { first: at(numbers.start), messages: messages.clone(), ..QueuePage::default() }),
+            now,
+            &mut memory,
+        );
+    }
+    read(lanes);
+}
+
+fn batch(lanes: &mut Lanes, now: Instant) -> Vec<LaneMessage> {
+    if let Gathered::Batch(batch) = lanes.gather(LIMITS, false, now) { batch.messages } else { Vec::new() }
+}
+
+fn places(batch: &[LaneMessage]) -> Vec<(u16, u64)> {
+    batch.iter().map(|it| (it.lane.partition, it.place.start.number)).collect()
+}
+
+#[test]
+fn a_lane_is_in_one_batch_at_a_time_and_acknowledges_only_what_is_done() {
+    let (mut lanes, now) = (Lanes::default(), Instant::now());
+    lanes.set_partitions(0b11);
+    let asked = read(&mut lanes);
+    feed(&mut lanes, &asked, 5..7, now);
+    let mut first = batch(&mut lanes, now);
+    assert_eq!(places(&first), [(0, 5), (0, 6), (1, 5)]);
+    assert!(batch(&mut lanes, now + LIMITS.wait).is_empty() && !lanes.has_done());
+    lanes.give_back(first.pop().unwrap());
+    assert!(!lanes.settle(&first[0]));
+    assert_eq!(lanes.take_done(), [(0, vec![at(5)..at(6)], Timestamp::default())]);
+    assert!(matches!(lanes.gather(LIMITS, false, now), Gathered::Until(due) if due == now + LIMITS.wait));
+    assert_eq!(places(&batch(&mut lanes, now + LIMITS.wait)), [(1, 5), (1, 6)]);
+}
+
+#[test]
+fn a_message_in_doubt_holds_back_its_publisher_or_a_strictly_ordered_lane() {
+    let message = |device| {
+        let empty = Bytes::new;
+        let plain = QueuedMessage::new(Timestamp::default(), "t".into(), QoS::AtLeastOnce, empty(), empty());
+        Arc::new(plain.enveloped(
+            &MessageIdGenerator::default(),
+            MessageIdSource::Node(1),
+            Some(&DeviceId::new(device)),
+        ))
+    };
+    for (is_strict, overtaking, held) in [(false, vec![1, 3], vec![0, 2]), (true, vec![], vec![0, 1, 2, 3])] {
+        let numbers =
+            |batch: &[LaneMessage]| batch.iter().map(|it| it.place.start.number).collect::<Vec<_>>();
+        let mut lanes = Lanes::new(is_strict);
+        let now = Instant::now();
+        lanes.set_partitions(1);
+        let id = read(&mut lanes)[0];
+        let page = QueuePage { messages: ["a", "b", "a", "b"].map(message).into(), ..QueuePage::default() };
+        let mut memory = ample_memory(&lanes);
+        lanes.add_page(id, Some(page), now, &mut memory);
+        let failed = batch(&mut lanes, now);
+        let doubt = RecordDoubt {
+            retries: SendRetries::new(&Arc::default(), RETRY),
+            failure: SendFailure::not_ready("send", "500"),
+            since_request: 0,
+            failures_with_evidence: 0,
+        };
+        lanes.hold(&failed[0], doubt, now + LIMITS.wait);
+        failed.into_iter().rev().for_each(|message| lanes.give_back(message));
+        let others = batch(&mut lanes, now);
+        assert_eq!(numbers(&others), overtaking);
+        for message in &others {
+            lanes.settle(message);
+        }
+        let acknowledged = lanes.take_done().into_iter().flat_map(|(_, ranges, _)| ranges);
+        assert!(acknowledged.flat_map(|range| range.start.number..range.end.number).eq(overtaking));
+        assert_eq!(numbers(&batch(&mut lanes, now + LIMITS.wait)), held);
+    }
+}
+
+#[test]
+fn reads_from_before_a_partition_moved_or_restarted_are_never_acknowledged() {
+    for begins_anew in [false, true] {
+        let (mut lanes, now) = (Lanes::default(), Instant::now());
+        lanes.set_partitions(1);
+        let asked = read(&mut lanes);
+        feed(&mut lanes, &asked, 5..8, now);
+        let old = batch(&mut lanes, now);
+        if begins_anew {
+            feed(&mut lanes, &asked, 0..9, now);
+        } else {
+            lanes.set_partitions(0);
+            lanes.set_partitions(1);
+        }
+        old.iter().for_each(|it| assert!(!lanes.settle(it)));
+        assert!(!lanes.has_done() && !lanes.has(old[0].lane));
+    }
+}
+
+/// Every lane kept one message of any size, so 64 outputs held 1,536 large messages outside the pool.
+#[test]
+fn lanes_take_turns_with_messages_that_exceed_the_pool() {
+    let (mut lanes, now) = (Lanes::default(), Instant::now());
+    let mut memory = ReadAhead::new(&MemoryPool::new(100_000));
+    lanes.set_partitions(0b1111);
+    memory.set_terms(50_000, true, lanes.len());
+    let payload = Bytes::from(vec![0; 200_000]);
+    let large = Arc::new(QueuedMessage::new(
+        Timestamp::default(),
+        "t".into(),
+        QoS::AtLeastOnce,
+        Bytes::new(),
+        payload,
+    ));
+    let mut delivered = Vec::new();
+    for _ in 0..8 {
+        lanes.release_memory(&mut memory);
+        for LaneRead { lane, from, .. } in lanes.begin_reading(&mut memory) {
+            let (first, messages) = (from.unwrap_or_default(), vec![Arc::clone(&large)]);
+            lanes.add_page(
+                lane,
+                Some(QueuePage { first, messages, ..QueuePage::default() }),
+                now,
+                &mut memory,
+            );
+        }
+        assert_eq!(lanes.lanes.values().map(|lane| lane.waiting.len()).sum::<usize>(), OVERDRAWN_LANES_MAX);
+        for _ in 0..OVERDRAWN_LANES_MAX {
+            let sent = batch(&mut lanes, now);
+            lanes.settle(&sent[0]);
+            delivered.extend(places(&sent));
+        }
+    }
+    for partition in 0..4 {
+        let numbers: Vec<u64> = delivered.iter().filter(|it| it.0 == partition).map(|it| it.1).collect();
+        assert_eq!(numbers, [0, 1, 2, 3]);
+    }
+}
