@@ -47,7 +47,8 @@ class Client:
         self.socket.setblocking(False)
         run.clients[self.socket.fileno()] = self
         run.poll.register(self.socket, select.EPOLLIN)
-        self.send(raw_mqtt.connect(client_id, USERNAME, PASSWORD, version=version, keep_alive_s=600, **options))
+        username = options.pop("username", USERNAME)
+        self.send(raw_mqtt.connect(client_id, username, PASSWORD, version=version, keep_alive_s=600, **options))
 
     def new_id(self) -> int:
         self.last_id = self.last_id % 65535 + 1
