@@ -6,7 +6,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_outputs::backlog::OutputBacklogs;
-use rookery_outputs::{Outputs, recent};
+use rookery_outputs::{Outputs, missing_keys, recent};
 use rookery_proto::rookery::node::v1::{AskOutputs, OutputReports, answer, output_reports, question};
 use rookery_proto::rookery::outputs::v1 as pb;
 
@@ -152,7 +152,7 @@ impl OutputStatuses {
             dead_letter_drops: drops_by_reason(dead_letter_totals),
             problem: problem.unwrap_or_default(),
             topic_warnings: Vec::new(),
-            setting_warnings: Vec::new(),
+            setting_warnings: missing_keys::warnings(self.parts.of(output)),
             ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),
             complaints: complaints.into_iter().flatten().collect(),

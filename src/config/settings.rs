@@ -214,7 +214,7 @@ settings! {
         /// Persistent sessions per registry backend or broker namespace.
         sessions_per_login_max: u64 = CatalogLimits::default().sessions_per_login_max, POSITIVE;
         /// Outputs of one registry or broker.
-        outputs_per_space_max: u64 = CatalogLimits::default().outputs_per_space_max, ANY;
+        outputs_per_space_max: Option<u64> = None;
         /// Outputs of the cluster.
         outputs_max: u64 = CatalogLimits::default().outputs_max, ANY;
         /// Largest queue size that an output may configure.

@@ -62,7 +62,12 @@ impl OutputBacklogs {
         let mut all = Self::default();
         for (partition, answer) in join_all((0..partitions).map(ask)).await {
             match answer {
-                Ok(reports) => reports.iter().for_each(|report| all.add(report)),
+                Ok(reports) => {
+                    // Each output has two reports, in the order of the request.
+                    for (output, reports) in outputs.iter().zip(reports.chunks(2)) {
+                        reports.iter().for_each(|report| all.add(output, report));
+                    }
+                }
                 Err(_) => all.silent_partitions.push(partition),
             }
         }
@@ -74,12 +79,11 @@ impl OutputBacklogs {
         self.found.get(&output.id).copied().unwrap_or_default()
     }
 
-    fn add(&mut self, report: &QueueReport) {
-        let id = Output::id_of(report.address.queue.0);
-        let sum = self.found.entry(id).or_default();
+    fn add(&mut self, output: &Output, report: &QueueReport) {
+        let sum = self.found.entry(output.id).or_default();
         sum.lacks_totals |= report.totals.is_none();
         let totals = report.totals.unwrap_or_default();
-        if report.address.queue == id {
+        if report.address.queue == output.id {
             sum.totals.add(&totals);
             sum.waiting += report.messages;
             sum.bytes += report.bytes;
@@ -90,7 +94,9 @@ impl OutputBacklogs {
             sum.dead_bytes += report.bytes;
             sum.oldest_dead_at = sum.oldest_dead_at.into_iter().chain(report.oldest_at).min();
         }
-        sum.dropped += report.dropped;
-        sum.last_dropped_at = sum.last_dropped_at.max(report.last_dropped_at);
+        if !output.keeps_only_examples(report.address.queue) {
+            sum.dropped += report.dropped;
+            sum.last_dropped_at = sum.last_dropped_at.max(report.last_dropped_at);
+        }
     }
 }

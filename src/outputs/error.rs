@@ -33,6 +33,15 @@ pub enum OutputError {
         /// The number of dead letters.
         dead: u64,
     },
+    /// The dead letters belong to an alarm rule.
+    #[error(
+        "the dead letters of alarm rule {name:?} cannot be retried, because an old message would revert its \
+         alarm; remove them with `output dead delete`"
+    )]
+    NotRetryable {
+        /// The output's name.
+        name: String,
+    },
     /// Secrets cannot be encrypted now.
     #[error(transparent)]
     Keys(#[from] KeyRingError),

@@ -10,6 +10,7 @@ use rookery_engine::domain::output::Output;
 use tokio::sync::watch;
 
 use crate::LOG_TARGET;
+use crate::missing_keys::MissingKeyCounter;
 use crate::recent::RecentNames;
 
 /// The counters run from the start of the node, and survive changes to the output.
@@ -24,6 +25,7 @@ pub struct OutputHealth {
     /// Records that the target has ignored, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
     pub(crate) ignored_names: RecentNames,
+    pub(crate) missing_keys: MissingKeyCounter,
     /// Records whose topic could not be computed.
     pub unroutable: AtomicU64,
     /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::definition::split::binding;
 use crate::memory_pool::MemoryPool;
+use crate::targets::alarm::event_window::AlarmEventWindow;
 use crate::turns::RenderThreads;
 
 pub(crate) struct OutputHost {
@@ -20,13 +21,20 @@ pub(crate) struct OutputHost {
     pub egress: Arc<Egress>,
     pub memory: Arc<MemoryPool>,
     pub render_threads: RenderThreads,
+    pub alarm_events: AlarmEventWindow,
 }
 
 impl OutputHost {
     pub fn new(egress: Arc<Egress>, memory_bytes_max: usize) -> Self {
         let environment = Arc::clone(&egress.environment);
         let render_threads = RenderThreads::new(environment.budget());
-        Self { environment, egress, memory: MemoryPool::new(memory_bytes_max), render_threads }
+        Self {
+            environment,
+            egress,
+            memory: MemoryPool::new(memory_bytes_max),
+            render_threads,
+            alarm_events: AlarmEventWindow::default(),
+        }
     }
 
     /// Submits commands to a partition, in order. The result is true once they are applied, or false if this node's

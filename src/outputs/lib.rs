@@ -8,17 +8,19 @@
 //!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
 //!   Bridges detect [`loops`], [`gateways`] decides who may report for a child, and [`republishing`] has the rules of
 //!   the target `republish`. [`recent`] lists the last records that these two targets have left out.
+//!   [`missing_keys`] finds the misspelled keys of alarm rules.
 //! * Scheduling: [`pace`] adapts to the target's speed. [`turns`] shares the rendering threads between runners, and
 //!   [`memory_pool`] the memory.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
-//!   sample message. [`advice`] recommends settings.
+//!   sample message, or a sequence in [`alarm_preview`]. [`advice`] recommends settings.
 //!
 //! Invariants: a message is acknowledged only when the target has accepted it, when it produces no record, or
 //! atomically with becoming a dead letter. At most one batch in flight has messages from a given partition. Secrets
 //! never appear in errors, logs or definitions.
 
 pub mod advice;
+mod alarm_preview;
 pub mod backlog;
 pub mod budget;
 pub mod datum;
@@ -33,6 +35,7 @@ mod host;
 mod line_protocol;
 mod loops;
 mod memory_pool;
+pub mod missing_keys;
 mod pace;
 pub mod plan;
 pub mod preview;

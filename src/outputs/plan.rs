@@ -10,12 +10,13 @@ use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::output::Output;
+use rookery_engine::domain::output::{Intake, Output};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
+use crate::definition::alarm::selects_only_alarms;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
@@ -78,6 +79,7 @@ pub(crate) async fn plan(
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
+    check_alarm_use(host, &definition, before.map(|it| &**it)).await?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
     if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes {
         let rule = format!(
@@ -130,6 +132,7 @@ pub(crate) async fn plan(
         revision: before.map_or(0, |it| it.revision) + 1,
         reads_client_id,
         removed_filters,
+        alarm: definition.alarm.map(|alarm| alarm.rule),
         intake: definition.intake,
         limits: definition.queue,
         stated_limits: definition.stated_limits,
@@ -140,6 +143,25 @@ pub(crate) async fn plan(
         secrets: before.filter(|_| secrets.is_none()).map(|it| it.secrets.clone()).unwrap_or_default(),
     };
     Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, secrets })
+}
+
+/// Checks that an output stays an alarm rule or another output, and that the data format has what it needs of alarms.
+async fn check_alarm_use(
+    host: &OutputHost,
+    definition: &Definition,
+    before: Option<&Output>,
+) -> Result<(), OutputError> {
+    let is_rule = definition.alarm.is_some();
+    if before.is_some_and(|before| before.alarm.is_some() != is_rule) {
+        let rule =
+            "an output cannot change to or from the target alarm; delete it first, or choose another name";
+        return Err(InvalidKey::new("target", rule).into());
+    }
+    let reads_events = matches!(&definition.intake, Intake::Topics(filters) if filters.iter().any(|it| selects_only_alarms(it)));
+    if is_rule || reads_events {
+        host.environment.catalog.until_supported(Feature::ALARMS).await?;
+    }
+    Ok(())
 }
 
 /// The filters that a bridge had in earlier revisions, and no longer has. They outlast a change of the URL, which may

@@ -1,9 +1,7 @@
 //! Renders a sample message with an output's settings, without sending it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use rookery_egress::error::InvalidKey;
+use rookery_egress::error::{InvalidKey, require};
 use rookery_engine::actors::publisher::PublisherError;
 use rookery_engine::clock;
 use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
@@ -16,9 +14,10 @@ use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSourc
 use rookery_engine::domain::resolve::{self, PublishRefusal};
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::topic::validate_topic_name;
-use rookery_proto::rookery::outputs::v1::{PreviewChild, PreviewResponse};
+use rookery_proto::rookery::outputs::v1::{PreviewChild, PreviewMessage, PreviewResponse};
 use serde_json::Value as Json;
 
+use crate::alarm_preview::{check_sequence, run_sequence};
 use crate::definition::Definition;
 use crate::definition::child::ChildKeys;
 use crate::definition::secret_url::fill_origin;
@@ -46,6 +45,8 @@ pub struct PreviewInput {
     /// Encoded MQTT 5 properties.
     pub properties: Bytes,
     pub payload: Bytes,
+    /// For an alarm rule, several messages instead of `payload`.
+    pub sequence: Vec<PreviewMessage>,
     /// The name or ID of the publisher; may be empty.
     pub publisher: String,
     /// The client ID of the publisher.
@@ -55,14 +56,27 @@ pub struct PreviewInput {
 }
 
 pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<PreviewResponse, InvalidKey> {
-    let PreviewInput { space, mut keys, topic, properties, payload, publisher, client_id, retained } =
-        question;
-    if payload.len() > PAYLOAD_BYTES_MAX {
+    let PreviewInput {
+        space,
+        mut keys,
+        topic,
+        properties,
+        payload,
+        sequence,
+        publisher,
+        client_id,
+        retained,
+    } = question;
+    if payload.len() + sequence.iter().map(|it| it.payload.len()).sum::<usize>() > PAYLOAD_BYTES_MAX {
         return Err(InvalidKey::new("payload", format!("must have at most {PAYLOAD_BYTES_MAX} bytes")));
     }
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &Json::Null)?;
     let definition = Definition::read(&keys, &space)?;
+    if !sequence.is_empty() {
+        require(definition.alarm.is_some(), "sequence", "is for the target alarm")?;
+        check_sequence(&sequence, &payload)?;
+    }
     let publisher = publishing_device(catalog, &space, &publisher)?;
     let (topic, owner) = canonical(catalog, &space, &topic, publisher.as_ref())?;
     if owner.is_some() && publisher.is_some() && owner != publisher {
@@ -80,16 +94,20 @@ pub(crate) fn preview(catalog: &Catalog, question: PreviewInput) -> Result<Previ
     let message = QueuedMessage { retain: retained, ..message.with_client_id(&client_id) };
     let setting_warnings =
         definition.setting_warnings(catalog, &space).iter().map(ToString::to_string).collect();
-    Ok(PreviewResponse { setting_warnings, ..render(catalog, definition, &space, &message) })
+    let renderer = Renderer::for_preview(definition, space.clone());
+    let response = match &renderer.definition.alarm {
+        Some(alarm) => run_sequence(catalog, (&renderer, alarm.rule), &message, &sequence),
+        None => render(catalog, &renderer, &space, &message),
+    };
+    Ok(PreviewResponse { setting_warnings, ..response })
 }
 
 fn render(
     catalog: &Catalog,
-    definition: Definition,
+    renderer: &Renderer,
     space: &SpaceId,
     message: &QueuedMessage,
 ) -> PreviewResponse {
-    let renderer = Renderer::new(Arc::new(definition), space.clone(), String::new());
     let made = match renderer.render(message, catalog) {
         Ok(made) => made,
         Err(error) => return PreviewResponse { error: error.to_string(), ..PreviewResponse::default() },

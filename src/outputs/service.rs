@@ -162,11 +162,14 @@ impl Outputs {
             .await
     }
 
-    /// Checks that deleting an output loses nothing.
+    /// Checks that deleting an output loses nothing. The messages of an alarm rule are of no use without the rule.
     ///
     /// # Errors
     /// [`OutputError::HoldsMessages`], or a partition does not respond.
     pub async fn check_empty(&self, output: &Arc<Output>) -> Result<(), OutputError> {
+        if output.alarm.is_some() {
+            return Ok(());
+        }
         let check = async || {
             let backlogs = self.backlogs(std::slice::from_ref(output)).await;
             let backlog = backlogs.get(output);
@@ -232,6 +235,9 @@ impl Outputs {
         ids: Vec<String>,
         action: DeadLetterAction,
     ) -> Result<(u64, bool), OutputError> {
+        if action == DeadLetterAction::Retry && output.alarm.is_some() {
+            return Err(OutputError::NotRetryable { name: output.name.to_string() });
+        }
         let first = ids.first().map(Into::into);
         match (self.dead_letters(output, ids).change(action).await?, first) {
             ((0, false), Some(id)) => Err(Rejection::NotFound { resource: Resource::DeadLetter, id }.into()),
@@ -257,6 +263,8 @@ impl Outputs {
             let (failure, failing) = health.failing();
             let (problem, answer) = failure.map(|it| (it.problem, it.answer)).unwrap_or_default();
             let lists_records = ignored_names_of == Some(id.0);
+            let revision = self.host.environment.catalog.read(|it| Some(it.output_of_queue(id)?.revision));
+            let found = health.missing_keys.findings(revision.unwrap_or_default());
             output_reports::Report {
                 id: id.0,
                 sent: health.sent.load(Ordering::Relaxed),
@@ -268,6 +276,12 @@ impl Outputs {
                 unroutable: health.unroutable.load(Ordering::Relaxed),
                 failing: failing as u64,
                 fill_ppm: (self.fill(id) * 1e6) as u32,
+                missing_keys: found
+                    .missing_keys
+                    .into_iter()
+                    .map(|(key, count)| (key.into(), count))
+                    .collect(),
+                has_raise_value: found.has_value,
                 problem,
                 answer,
             }

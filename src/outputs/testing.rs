@@ -4,6 +4,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
+use rookery_engine::domain::catalog::{
+    Catalog, Change, Command, CreateDevice, CreateRegistry, Mutation, NewCredentials, SpaceSettingsPatch,
+    TopicAliases,
+};
+use rookery_engine::domain::device_type::DeviceType;
+use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, RegistryId};
+use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::timestamp::Timestamp;
 use serde_json::{Value as Json, json};
 
 use crate::budget::BYTES_MAX;
@@ -36,6 +44,41 @@ pub fn for_all<S: Strategy>(cases: u32, inputs: &S, check: impl Fn(S::Value)) {
         Ok(())
     });
     outcome.unwrap();
+}
+
+/// The registry `r` with these devices, all created at time 0.
+pub fn catalog_with_devices(ids: &[&str]) -> Catalog {
+    let registry = Change::CreateRegistry(CreateRegistry {
+        id: RegistryId::new("r"),
+        folder_id: FolderId::new("f"),
+        name: "".into(),
+        description: "".into(),
+        labels: Labels::default(),
+        log_options: None,
+        credentials: NewCredentials::default(),
+        session_expiry_s: 0,
+        settings: SpaceSettingsPatch::default(),
+    });
+    let devices = ids.iter().map(|id| {
+        Change::CreateDevice(CreateDevice {
+            device_type: DeviceType::Device,
+            id: DeviceId::new(*id),
+            registry_id: RegistryId::new("r"),
+            name: "".into(),
+            description: "".into(),
+            labels: Labels::default(),
+            topic_aliases: TopicAliases::new(),
+            credentials: NewCredentials::default(),
+        })
+    });
+    let mut catalog = Catalog::new();
+    for (index, change) in (1_u64..).zip(std::iter::once(registry).chain(devices)) {
+        let operation_id = OperationId::new(format!("op{index}"));
+        let at = Timestamp::default();
+        let mutation = Mutation { at, operation_id, subject: "".into(), idempotency_key: None, change };
+        catalog.apply(index, Command::Mutate(mutation), &mut Vec::new()).unwrap();
+    }
+    catalog
 }
 
 pub fn json_text(value: &Datum) -> String {

@@ -743,6 +743,15 @@ pub mod output_reports {
         /// How full the backlog is, in millionths. 0 for an output with a size limit.
         #[prost(uint32, tag = "340")]
         pub fill_ppm: u32,
+        /// For an alarm rule: how many messages of its present revision lacked each key that `raise` reads, and whether any
+        /// gave `raise` a value.
+        #[prost(map = "string, uint64", tag = "380")]
+        pub missing_keys: ::std::collections::HashMap<
+            ::prost::alloc::string::String,
+            u64,
+        >,
+        #[prost(bool, tag = "381")]
+        pub has_raise_value: bool,
     }
     impl ::prost::Name for Report {
         const NAME: &'static str = "Report";

@@ -65,7 +65,7 @@ pub struct Output {
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "33")]
     pub status: ::core::option::Option<OutputStatus>,
-    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24, 25, 26")]
+    #[prost(oneof = "output::Target", tags = "20, 21, 22, 23, 24, 25, 26, 27")]
     pub target: ::core::option::Option<output::Target>,
 }
 /// Nested message and enum types in `Output`.
@@ -432,6 +432,33 @@ pub mod output {
             "type.googleapis.com/rookery.outputs.v1.Output.Republish".into()
         }
     }
+    /// An alarm rule, which keeps at most one alarm for each device of a registry.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Alarm {
+        /// The required condition that starts an alarm.
+        #[prost(string, tag = "1")]
+        pub raise: ::prost::alloc::string::String,
+        /// The condition that clears an alarm. By default, an alarm clears when `raise` is false.
+        #[prost(string, tag = "2")]
+        pub clear: ::prost::alloc::string::String,
+        /// How long an alarm is pending before it is raised: `0s` (the default) to `30d`.
+        #[prost(string, tag = "3")]
+        pub r#for: ::prost::alloc::string::String,
+        /// `info`, `warning` (the default) or `critical`.
+        #[prost(string, tag = "4")]
+        pub severity: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Alarm {
+        const NAME: &'static str = "Alarm";
+        const PACKAGE: &'static str = "rookery.outputs.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.outputs.v1.Output.Alarm".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.outputs.v1.Output.Alarm".into()
+        }
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]
     pub enum Target {
@@ -449,6 +476,8 @@ pub mod output {
         Child(Child),
         #[prost(message, tag = "26")]
         Republish(Republish),
+        #[prost(message, tag = "27")]
+        Alarm(Alarm),
     }
 }
 impl ::prost::Name for Output {
@@ -540,10 +569,10 @@ pub struct OutputStatus {
         u64,
     >,
     /// The last 10 names that the target `child` has ignored, newest first. The names come from payloads, so they require
-    /// the READER role. `List` omits this field and the next.
+    /// the READER role. `List` omits this field.
     #[prost(message, repeated, tag = "21")]
     pub ignored_names: ::prost::alloc::vec::Vec<IgnoredName>,
-    /// Risky or ineffective settings, each as `SETTING: WARNING`.
+    /// Risky or ineffective settings, each as `SETTING: WARNING`. `List` has only those about missing keys.
     #[prost(string, repeated, tag = "22")]
     pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Records of the target `republish` whose topic read a missing key. They become dead letters, unless their device is
@@ -720,6 +749,9 @@ pub struct PreviewRequest {
     /// devices may publish to.
     #[prost(string, tag = "10")]
     pub publisher: ::prost::alloc::string::String,
+    /// For the target `alarm`, up to 100 messages in the order of their times, instead of `payload`.
+    #[prost(message, repeated, tag = "11")]
+    pub sequence: ::prost::alloc::vec::Vec<PreviewMessage>,
 }
 impl ::prost::Name for PreviewRequest {
     const NAME: &'static str = "PreviewRequest";
@@ -729,6 +761,48 @@ impl ::prost::Name for PreviewRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.outputs.v1.PreviewRequest".into()
+    }
+}
+/// One message of a sequence.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PreviewMessage {
+    /// Seconds from the start of the sequence.
+    #[prost(double, tag = "1")]
+    pub at_s: f64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for PreviewMessage {
+    const NAME: &'static str = "PreviewMessage";
+    const PACKAGE: &'static str = "rookery.outputs.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.outputs.v1.PreviewMessage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.outputs.v1.PreviewMessage".into()
+    }
+}
+/// A change to the alarm in a preview.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PreviewChange {
+    /// Seconds from the start of the sequence.
+    #[prost(double, tag = "1")]
+    pub at_s: f64,
+    /// `pending`, `ended`, `raised` or `cleared`.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// A JSON object.
+    #[prost(string, tag = "3")]
+    pub fields: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PreviewChange {
+    const NAME: &'static str = "PreviewChange";
+    const PACKAGE: &'static str = "rookery.outputs.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.outputs.v1.PreviewChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.outputs.v1.PreviewChange".into()
     }
 }
 /// The result of a preview.
@@ -755,6 +829,9 @@ pub struct PreviewResponse {
     /// As in `OutputStatus`.
     #[prost(string, repeated, tag = "7")]
     pub setting_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For the target `alarm`, what the messages do to an alarm. Time runs on after the last message.
+    #[prost(message, repeated, tag = "8")]
+    pub changes: ::prost::alloc::vec::Vec<PreviewChange>,
 }
 impl ::prost::Name for PreviewResponse {
     const NAME: &'static str = "PreviewResponse";
@@ -1102,6 +1179,7 @@ pub mod output_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Deletes an output. Fails with FAILED_PRECONDITION if it holds messages or dead letters, unless `discard` is set.
+        /// An alarm rule is always deleted, and its alarms are cleared.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteOutputRequest>,
@@ -1291,7 +1369,8 @@ pub mod output_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Moves dead letters to the end of the queue. They keep their IDs.
+        /// Moves dead letters to the end of the queue. They keep their IDs. Fails with FAILED_PRECONDITION for an alarm rule,
+        /// because an old message would revert its alarm.
         pub async fn retry_dead_letters(
             &mut self,
             request: impl tonic::IntoRequest<super::DeadLetterSelection>,
@@ -1454,6 +1533,7 @@ pub mod output_service_server {
             Output = Result<Response<super::ListOutputsResponse>, Status>,
         > + Send;
         /// Deletes an output. Fails with FAILED_PRECONDITION if it holds messages or dead letters, unless `discard` is set.
+        /// An alarm rule is always deleted, and its alarms are cleared.
         fn delete(
             &self,
             request: Request<super::DeleteOutputRequest>,
@@ -1498,7 +1578,8 @@ pub mod output_service_server {
         ) -> impl Future<
             Output = Result<Response<super::ListDeadLettersResponse>, Status>,
         > + Send;
-        /// Moves dead letters to the end of the queue. They keep their IDs.
+        /// Moves dead letters to the end of the queue. They keep their IDs. Fails with FAILED_PRECONDITION for an alarm rule,
+        /// because an old message would revert its alarm.
         fn retry_dead_letters(
             &self,
             request: Request<super::DeadLetterSelection>,

@@ -88,8 +88,8 @@ impl OutputApi {
             .await
             .pop()
             .unwrap_or_default();
-        shown.status.get_or_insert_default().setting_warnings =
-            self.backend.outputs.setting_warnings(output).await;
+        let warnings = self.backend.outputs.setting_warnings(output).await;
+        shown.status.get_or_insert_default().setting_warnings.extend(warnings);
         Ok(Response::new(shown))
     }
 
@@ -208,6 +208,7 @@ impl OutputService for OutputApi {
                 content_type,
                 retained,
                 publisher,
+                sequence,
             },
         ) = accept(request)?;
         let space = match (space_id.as_str(), &output) {
@@ -225,8 +226,17 @@ impl OutputService for OutputApi {
             message_properties::encode(&Message { user_properties, content_type, ..Message::default() })
                 .map_err(|error| ApiError::from(FieldViolation::new(error.field, error.rule)))?;
         let keys = keys_of(output).map_err(ApiError::from)?;
-        let question =
-            PreviewInput { space, keys, topic, properties, payload, publisher, client_id, retained };
+        let question = PreviewInput {
+            space,
+            keys,
+            topic,
+            properties,
+            payload,
+            sequence,
+            publisher,
+            client_id,
+            retained,
+        };
         Ok(Response::new(self.backend.outputs.preview(question).await.map_err(ApiError::from)?))
     }
 

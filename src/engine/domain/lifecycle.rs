@@ -10,6 +10,7 @@ use serde::Serialize;
 use smol_str::SmolStr;
 
 use super::address::CanonicalTopic;
+use super::alarm::event::AlarmDetails;
 use super::connection_event::End;
 use super::device_command::MailboxCommand;
 use super::device_type::DeviceType;
@@ -40,11 +41,13 @@ pub enum LifecycleKind {
     Silent,
     /// A silent device has published, or is no longer watched.
     Resumed,
+    /// An alarm was raised, acknowledged or cleared.
+    Alarm,
 }
 
 impl LifecycleKind {
     /// One event of each kind.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Connected,
         Self::Disconnected(End::Disconnected),
         Self::Created,
@@ -53,6 +56,7 @@ impl LifecycleKind {
         Self::Command,
         Self::Silent,
         Self::Resumed,
+        Self::Alarm,
     ];
 
     /// The last level of the event's topic.
@@ -66,6 +70,7 @@ impl LifecycleKind {
             Self::Command => "command",
             Self::Silent => "silent",
             Self::Resumed => "resumed",
+            Self::Alarm => "alarm",
         }
     }
 
@@ -102,6 +107,7 @@ pub struct LifecycleEvent {
     /// The finished command, for command events.
     pub command: Option<Arc<MailboxCommand>>,
     pub silence: Option<SilenceDetails>,
+    pub alarm: Option<Box<AlarmDetails>>,
 }
 
 /// The fields of the events `silent` and `resumed`.
@@ -140,6 +146,19 @@ struct Payload<'a> {
     silent_after_s: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reported: Option<bool>,
+    #[serde(flatten)]
+    alarm: Option<AlarmPayload<'a>>,
+}
+
+/// The fields of the event `alarm`, except the rule's own.
+#[derive(Serialize)]
+struct AlarmPayload<'a> {
+    alarm: &'a str,
+    state: &'static str,
+    severity: &'static str,
+    raised_time: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cleared_time: Option<String>,
 }
 
 /// The API representation of a command, without its payload.
@@ -200,22 +219,37 @@ impl LifecycleEvent {
     pub fn payload(&self, now: Timestamp) -> Bytes {
         let text =
             |at: Timestamp| Timestamp::from_nanoseconds(at.nanoseconds / 1_000_000 * 1_000_000).rfc3339();
+        let time = self.at.unwrap_or(now);
+        let clearing = self.alarm.as_ref().and_then(|alarm| alarm.kind.clearing());
         let payload = Payload {
             r#type: self.kind.as_str(),
             device_id: self.device.as_str(),
             device_name: &self.name,
             device_type: self.device_type.is_application().then(|| self.device_type.as_str()),
-            time: text(self.at.unwrap_or(now)),
+            time: text(time),
             sequence: self.sequence,
             online: self.is_online,
             client_id: self.client.as_ref().map(|(client_id, _)| client_id.as_str()),
             address: self.client.as_ref().and_then(|(_, address)| address.map(|it| it.to_string())),
-            reason: self.kind.reason().map(End::code),
+            reason: self.kind.reason().map(End::code).or(clearing.map(|(reason, _)| reason.as_str())),
             command: self.command.as_deref().map(CommandFields::of),
             last_report_time: self.silence.and_then(|it| it.last_report).map(text),
             silent_after_s: self.silence.and_then(|it| it.threshold_s),
             reported: self.silence.and_then(|it| it.has_reported),
+            alarm: self.alarm.as_deref().map(|alarm| AlarmPayload {
+                alarm: &alarm.name,
+                state: alarm.kind.as_str(),
+                severity: alarm.severity.as_str(),
+                raised_time: text(alarm.raised_at),
+                cleared_time: clearing.map(|(_, at)| text(at.unwrap_or(time))),
+            }),
         };
-        serde_json::to_vec(&payload).expect("texts and numbers are JSON").into()
+        let mut json = serde_json::to_vec(&payload).expect("texts and numbers are JSON");
+        if let Some(alarm) = &self.alarm {
+            // The fields are JSON already, so they go in front of the closing brace as they are.
+            json.pop();
+            json.extend([r#","fields":"#, alarm.fields.json(), "}"].into_iter().flat_map(str::bytes));
+        }
+        json.into()
     }
 }

@@ -12,7 +12,7 @@ pub enum MemoryPart {
     Credentials,
     /// The sessions, subscriptions and last wills of the whole cluster.
     Sessions,
-    /// Retained messages, states and configs.
+    /// Retained messages, states, configs and alarms.
     StoredMessages,
     /// Pending and finished commands.
     Commands,

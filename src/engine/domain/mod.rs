@@ -14,7 +14,7 @@
 //! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
 //! * resources: [`name`], [`labels`], [`imported_label`], [`credential`] with its [`certificate_text`],
 //!   [`log_options`], [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
-//! * silent devices: the [`listening_clock`];
+//! * silent devices: the [`listening_clock`]; conditions on messages: the [`alarm`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
 //! * device management: [`device_command`], [`device_call`] with [`not_sent`], [`twin`], the thresholds of
 //!   [`silent_after`], and provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its
@@ -74,6 +74,7 @@ pub mod session;
 pub mod subscription;
 pub mod topic_settings;
 
+pub mod alarm;
 pub mod authority;
 pub mod certificate_expiry;
 pub mod certificate_text;

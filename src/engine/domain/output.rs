@@ -9,6 +9,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::address::{CanonicalTopic, LIFECYCLE, TopicClass};
+use super::alarm::AlarmRule;
 use super::interest::{Rename, alias_names};
 use super::principal::SpaceId;
 use super::queue::policy::QueuePolicy;
@@ -16,6 +17,9 @@ use super::queue::{QueueId, QueueLimits};
 use super::timestamp::Timestamp;
 use super::topic_settings::TopicSettings;
 use crate::mqtt::topic;
+
+/// How many dead letters an alarm rule keeps. They cannot be retried, so they serve only as examples.
+const ALARM_DEAD_LETTERS_MAX: u64 = 100;
 
 /// Sends messages of a registry or broker to a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub struct Output {
     pub reads_client_id: bool,
     /// The filters that a bridge no longer receives, but that its remote session may still have. From format 8 on.
     pub removed_filters: Vec<SmolStr>,
+    /// Set exactly for the target `alarm`. From format 11 on.
+    pub alarm: Option<AlarmRule>,
     /// The settings as JSON, without secret values.
     pub definition: Arc<str>,
     /// The encrypted secrets, by setting name.
@@ -69,12 +75,23 @@ impl Output {
         if id == self.id {
             return QueuePolicy::exactly(ceiling);
         }
+        if self.alarm.is_some() {
+            return QueuePolicy::exactly(QueueLimits {
+                messages_max: Some(ALARM_DEAD_LETTERS_MAX),
+                ..ceiling
+            });
+        }
         QueuePolicy { floor: QueueLimits { bytes_max: self.limits.bytes_max, ..ceiling }, ceiling }
     }
 
     /// Derives an output ID from a random number, or from the ID of the output's message or dead letter queue.
     pub const fn id_of(number: u64) -> QueueId {
         QueueId(number & !1)
+    }
+
+    /// Whether the queue with this ID drops its oldest entries as a matter of course, which is no loss to report.
+    pub fn keeps_only_examples(&self, id: QueueId) -> bool {
+        self.alarm.is_some() && id == self.dead_letters()
     }
 
     /// The ID of the dead letter queue.

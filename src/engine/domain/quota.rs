@@ -23,8 +23,8 @@ pub struct CatalogLimits {
     pub sessions_per_device_max: u64,
     /// Like `sessions_per_device_max`, but per registry or broker identity; 100,000 by default.
     pub sessions_per_login_max: u64,
-    /// Outputs of one registry or broker; 16 by default.
-    pub outputs_per_space_max: u64,
+    /// Outputs of one registry or broker. `None` means the default, which depends on the data format.
+    pub outputs_per_space_max: Option<u64>,
     /// Outputs in total; 1,000 by default.
     pub outputs_max: u64,
     /// The largest size limit that an output may state; 16 GiB by default.
@@ -64,7 +64,10 @@ pub struct CatalogLimits {
 /// The default quota of a device's retained topics. One device can be a whole site.
 pub const RETAINED_TOPICS_DEFAULT: u64 = 100_000;
 /// The default before format 11, which stores this value as if no quota were set.
-pub const RETAINED_TOPICS_OLD_DEFAULT: u64 = 10_000;
+const RETAINED_TOPICS_OLD_DEFAULT: u64 = 10_000;
+/// The default quota of a space's outputs, each alarm rule being one, and the default before format 11.
+const OUTPUTS_DEFAULT: u64 = 64;
+const OUTPUTS_OLD_DEFAULT: u64 = 16;
 
 impl Default for CatalogLimits {
     fn default() -> Self {
@@ -75,7 +78,7 @@ impl Default for CatalogLimits {
             clients_per_broker_max: None,
             sessions_per_device_max: 10,
             sessions_per_login_max: 100_000,
-            outputs_per_space_max: 16,
+            outputs_per_space_max: None,
             outputs_max: 1_000,
             output_queue_bytes_max: 16 << 30,
             commands_per_device_max: 100,
@@ -149,9 +152,20 @@ impl CatalogLimits {
         self.retained_topics_per_device_max.unwrap_or(default)
     }
 
-    /// These limits as the catalog stores them. Before the default is raised, it stores them as release 0.10.0 does.
+    /// The quota of one space's outputs. `is_raised` is `Gate::MORE_OUTPUTS`.
+    pub(super) fn outputs_of_space_max(&self, is_raised: bool) -> u64 {
+        self.outputs_per_space_max.unwrap_or(if is_raised { OUTPUTS_DEFAULT } else { OUTPUTS_OLD_DEFAULT })
+    }
+
+    /// Whether a quota has a value that format 10 cannot tell from its default, and that the switch would raise.
+    pub fn states_old_default(&self) -> bool {
+        self.clone().in_format(false) != *self
+    }
+
+    /// These limits as the catalog stores them. Before the defaults are raised, it stores them as release 0.10.0 does.
     pub(super) fn in_format(mut self, is_raised: bool) -> Self {
         self.retained_topics_per_device_max.take_if(|max| !is_raised && *max == RETAINED_TOPICS_OLD_DEFAULT);
+        self.outputs_per_space_max.take_if(|max| !is_raised && *max == OUTPUTS_OLD_DEFAULT);
         self
     }
 
@@ -167,8 +181,11 @@ impl CatalogLimits {
     /// The configurable limits that differ, for messages: the key, the value here, and the value in `other`.
     pub fn differences(&self, other: &Self) -> Vec<(&'static str, String, String)> {
         let text = |setting: &QuotaSetting, limits| {
-            let default =
-                (setting.key == "retained_topics_per_device_max").then_some(RETAINED_TOPICS_DEFAULT);
+            let default = match setting.key {
+                "retained_topics_per_device_max" => Some(RETAINED_TOPICS_DEFAULT),
+                "outputs_per_space_max" => Some(OUTPUTS_DEFAULT),
+                _ => None,
+            };
             (setting.read)(limits).or(default).map_or_else(|| "unlimited".to_owned(), |it| it.to_string())
         };
         let values = SETTINGS.iter().map(|it| (it.key, text(it, self), text(it, other)));
@@ -191,6 +208,18 @@ mod tests {
         assert_eq!([quota(None, false), quota(Some(10_000), false)], [(None, 10_000); 2]);
         assert_eq!([quota(None, true), quota(Some(10_000), true)], [(None, 100_000), (Some(10_000), 10_000)]);
         assert_eq!(quota(Some(100_000), false), (Some(100_000), 100_000));
+    }
+
+    #[test]
+    fn only_an_unset_quota_of_outputs_is_raised() {
+        let stating = |max| CatalogLimits { outputs_per_space_max: max, ..CatalogLimits::default() };
+        let quota = |max, is_raised| stating(max).in_format(is_raised).outputs_of_space_max(is_raised);
+        assert_eq!([quota(None, false), quota(None, true), quota(Some(16), true)], [16, 64, 16]);
+        assert_eq!(stating(Some(16)).in_format(false), stating(None));
+        assert_eq!(
+            [None, Some(16), Some(64)].map(|max| stating(max).states_old_default()),
+            [false, true, false]
+        );
     }
 
     /// Regression: a node reset the quotas that only other nodes had set.

@@ -264,10 +264,10 @@ impl RestoredContent {
     }
 }
 
-/// Whether an output connects to another system. Only the targets `republish` and `child` stay within the cluster.
+/// Whether an output connects to another system. Only `republish`, `child` and `alarm` stay within the cluster.
 fn is_external(output: &Output) -> bool {
     let settings: serde_json::Value = serde_json::from_str(&output.definition).unwrap_or_default();
-    settings.get("republish").is_none() && settings.get("child").is_none()
+    settings.get("republish").is_none() && settings.get("child").is_none() && output.alarm.is_none()
 }
 
 /// Restores a backup into the data directory of a new cluster's first node. All files get the directory's owner.

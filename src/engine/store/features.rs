@@ -119,7 +119,9 @@ impl Feature {
     pub const FAILED_COMMANDS: Self = Self::since(FORMAT_11, "records of commands over a quota");
     /// The registry setting `sessions_per_device`.
     pub const SESSIONS_PER_DEVICE: Self = Self::since(FORMAT_11, "registries with sessions_per_device");
-    /// A stated quota of retained topics that equals the default of format 10.
-    pub const STATED_RETAINED_QUOTA: Self =
-        Self::since(FORMAT_11, "quotas of exactly 10,000 retained topics");
+    /// A stated quota that equals its default of format 10.
+    pub const STATED_OLD_QUOTAS: Self =
+        Self::since(FORMAT_11, "quotas of exactly 10,000 retained topics or 16 outputs");
+    /// The target `alarm`, its commands, and filters that select only its events.
+    pub const ALARMS: Self = Self::since(FORMAT_11, "alarms");
 }

@@ -8,7 +8,7 @@ use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{
-    Ancestry, Change, Command, IdentityChange, MailboxChange, MailboxStep, ProvisioningChange,
+    Ancestry, Change, Command, IdentityChange, MailboxChange, MailboxStep, OutputChange, ProvisioningChange,
     RevocationChange, UpdateBroker, UpdateRegistry,
 };
 use crate::domain::revocation::RevocationEdit;
@@ -21,6 +21,7 @@ const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 11. Each returns the feature that a command needs, if the previous release lacks it.
 const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
+    of_alarms,
     of_apply,
     of_approval,
     of_calls,
@@ -109,6 +110,13 @@ fn of_strictness(command: &Command) -> Option<Feature> {
 /// The previous release cannot decode the command.
 fn of_delay(command: &Command) -> Option<Feature> {
     matches!(command, Command::StoreDelayed(..)).then_some(Feature::DELAYED_MESSAGES)
+}
+
+/// The previous release cannot run an alarm rule, or decode its commands.
+fn of_alarms(command: &Command) -> Option<Feature> {
+    let is_rule =
+        matches!(command, Command::ChangeOutput(OutputChange::Put { output, .. }) if output.alarm.is_some());
+    (is_rule || matches!(command, Command::ChangeAlarms(_))).then_some(Feature::ALARMS)
 }
 
 /// The previous release would prune both kinds of credentials, and cannot decode exported revocations.

@@ -15,7 +15,7 @@ use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
 use crate::domain::catalog::Command;
-use crate::domain::quota::{CatalogLimits, QuotaKeys, RETAINED_TOPICS_OLD_DEFAULT};
+use crate::domain::quota::{CatalogLimits, QuotaKeys};
 
 const LOG_TARGET: &str = "rookery::store::limits";
 
@@ -110,11 +110,11 @@ impl ConfiguredLimits {
             {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot apply the configured catalog limits");
             }
-            // The switch raises this one value to the new default, so write it again afterwards.
-            if limits.retained_topics_per_device_max == Some(RETAINED_TOPICS_OLD_DEFAULT) {
-                while catalog.until_supported(super::Feature::STATED_RETAINED_QUOTA).await.is_err() {}
-                if let Err(error) = until_stored(lease, "the quota of retained topics", attempt).await {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot apply the quota of retained topics");
+            // The switch raises such a value to the new default, so write it again afterwards.
+            if limits.states_old_default() {
+                while catalog.until_supported(super::Feature::STATED_OLD_QUOTAS).await.is_err() {}
+                if let Err(error) = until_stored(lease, "the quotas with a new default", attempt).await {
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot apply the quotas with a new default");
                 }
             }
         }));

@@ -123,6 +123,11 @@ impl MemoryGuard {
         self.is_active.load(Ordering::Relaxed)
     }
 
+    /// Whether the memory of all nodes allows a space to store more.
+    pub(super) fn has_room_for_data(&self, space: &SpaceId, catalog: &Catalog) -> bool {
+        !self.is_active() || !self.room.read().refuses(space, SharedResource::StoredBytes, catalog)
+    }
+
     pub(super) fn check(&self, command: &Command, catalog: &Catalog) -> Result<(), Rejection> {
         let Some((space, resource)) = growth(command, catalog) else { return Ok(()) };
         let room = self.room.read();

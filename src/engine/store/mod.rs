@@ -8,6 +8,7 @@
 //!   and [`cluster`] add methods, and [`error`] has the errors. [`waits`] notifies callers of applied changes.
 //!   [`hashing`] provides the state hash.
 //!   [`rollouts`] adds the methods for rollouts, and the [`rollout_inbox`] wakes the task that runs them.
+//!   [`alarms`] adds those for alarms.
 //! * Checks before a proposal: [`formats`] rejects commands with [`features`] that older nodes lack, and the
 //!   [`memory_guard`] rejects growth while memory is low. [`snapshot_memory`] counts what a running snapshot keeps in
 //!   memory. Old [`operations`] are discarded to free memory.
@@ -28,6 +29,7 @@
 //! actors or sockets. Lock order: the catalog's lock comes before any lock of a [`replica::ApplyObserver`].
 
 mod activity;
+mod alarms;
 pub mod backup;
 pub mod catalog;
 mod certificates;

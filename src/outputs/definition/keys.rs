@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::alarm::AlarmKeys;
 use super::child::ChildKeys;
 use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, RepublishKeys, TargetKeys};
 
@@ -31,6 +32,7 @@ pub(crate) struct Keys {
     pub mqtt: Option<MqttKeys>,
     pub child: Option<ChildKeys>,
     pub republish: Option<RepublishKeys>,
+    pub alarm: Option<AlarmKeys>,
 }
 
 impl Keys {
@@ -44,6 +46,7 @@ impl Keys {
             self.mqtt.take().map(TargetKeys::Mqtt),
             self.child.take().map(TargetKeys::Child),
             self.republish.take().map(TargetKeys::Republish),
+            self.alarm.take().map(TargetKeys::Alarm),
         ];
         given.into_iter().flatten()
     }

@@ -3,11 +3,12 @@
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
 //! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
-//! [`local`] checks the targets that publish on this server.
+//! [`local`] checks the targets that publish on this server. [`alarm`] has the settings of alarm rules.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 //! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
+pub(crate) mod alarm;
 pub(crate) mod built_in_receive;
 pub(crate) mod child;
 mod flaws;
@@ -35,6 +36,7 @@ use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
 use serde_json::Value as Json;
 
+use self::alarm::AlarmDefinition;
 use self::keys::{Keys, RecordFormat, Size};
 use self::target::{HttpBody, TargetKeys};
 use crate::decode::PayloadDecoder;
@@ -77,6 +79,8 @@ pub(crate) struct Definition {
     pub key: Option<Expression>,
     /// The payload for a local target, instead of `fields`.
     pub payload: Option<Expression>,
+    /// Set for the target `alarm`.
+    pub alarm: Option<AlarmDefinition>,
     pub format: RecordFormat,
     pub batch: BatchLimits,
     pub parallel: usize,
@@ -100,19 +104,25 @@ impl Definition {
         if target.is_local() {
             local::check(&keys, &target, space)?;
         }
+        let alarm =
+            if let TargetKeys::Alarm(alarm) = &target { Some(alarm.read(&keys, space)?) } else { None };
         let intake = intake(&keys, &target, space)?;
         if let TargetKeys::Mqtt(mqtt) = &mut target {
             mqtt.is_two_way =
                 mqtt.receive.iter().any(|filter| overlap::sent_topic(&keys.topics, filter).is_some());
         }
         let format = format(&keys, &target, space)?;
-        let is_trigger = format == RecordFormat::Trigger;
         let parallel = match target {
             TargetKeys::Postgres(_) => 2,
-            TargetKeys::Child(_) | TargetKeys::Republish(_) => 4,
+            TargetKeys::Child(_) | TargetKeys::Republish(_) | TargetKeys::Alarm(_) => 4,
             _ => 16,
         };
-        let (messages, wait_ms) = if is_trigger { (1, SECOND_MS) } else { (1000, 20) };
+        let (messages, wait_ms) = match format {
+            RecordFormat::Trigger => (1, SECOND_MS),
+            // Each batch costs a read barrier, and any change in it one of the rule's 20 commands a second.
+            _ if alarm.is_some() => (10_000, 100),
+            _ => (1000, 20),
+        };
         let batch = BatchLimits {
             messages: number("batch.messages", keys.batch.messages, messages, 1..=10_000)? as usize,
             bytes: size("batch.bytes", keys.batch.bytes.as_ref(), 1 << 20, 1..=16 << 20)? as usize,
@@ -133,8 +143,9 @@ impl Definition {
             SECOND_MS..=87_600 * HOUR_MS,
         )?;
         let bytes_max = size("queue.bytes", keys.queue.bytes.as_ref(), 1 << 30, 1024..=1 << 50)?;
+        let of_message = if alarm.is_some() { Vocabulary::Alarm } else { Vocabulary::Message };
         let compile = |key: &str, source: &str, has_item| {
-            let vocabulary = if has_item { Vocabulary::Item } else { Vocabulary::Message };
+            let vocabulary = if has_item { Vocabulary::Item } else { of_message };
             Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
         let has_item = keys.each.is_some();
@@ -152,6 +163,7 @@ impl Definition {
             fields: fields.collect::<Result<_, InvalidKey>>()?,
             key: key.map(|(setting, source)| compile(setting, source, has_item)).transpose()?,
             payload: payload.map(|(setting, source)| compile(setting, source, has_item)).transpose()?,
+            alarm,
             format,
             batch,
             parallel: number("parallel", keys.parallel, parallel, 1..=64)? as usize,
@@ -176,12 +188,14 @@ impl Definition {
         let key_setting = self.target.key_expression().map_or("", |(setting, _)| setting);
         let payload_setting = self.target.payload_expression().map_or("", |(setting, _)| setting);
         let single = [
-            ("when", &self.when),
-            ("each", &self.each),
-            (key_setting, &self.key),
-            (payload_setting, &self.payload),
+            ("when", self.when.as_ref()),
+            ("each", self.each.as_ref()),
+            (key_setting, self.key.as_ref()),
+            (payload_setting, self.payload.as_ref()),
+            ("alarm.raise", self.alarm.as_ref().map(|alarm| &alarm.raise)),
+            ("alarm.clear", self.alarm.as_ref().and_then(|alarm| alarm.clear.as_ref())),
         ];
-        let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it.as_ref()?)));
+        let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it?)));
         single.chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
     }
 

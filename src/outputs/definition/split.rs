@@ -7,7 +7,8 @@ use serde_json::{Value as Json, json};
 use super::secret_url::SECRET_URL;
 
 /// The keys that name a target.
-pub(crate) const TARGETS: [&str; 7] = ["http", "postgres", "influx", "kafka", "mqtt", "child", "republish"];
+pub(crate) const TARGETS: [&str; 8] =
+    ["http", "postgres", "influx", "kafka", "mqtt", "child", "republish", "alarm"];
 
 /// The paths of the secrets within a target's settings, apart from headers.
 const SECRETS: [&str; 8] = [

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
+use super::alarm::AlarmKeys;
 use super::child::ChildKeys;
 use super::oauth::OauthKeys;
 use super::split::TARGETS;
@@ -32,6 +33,7 @@ pub(crate) enum TargetKeys {
     Mqtt(MqttKeys),
     Child(ChildKeys),
     Republish(RepublishKeys),
+    Alarm(AlarmKeys),
 }
 
 /// How records become the body of a request.
@@ -209,6 +211,7 @@ impl TargetKeys {
             Self::Mqtt(_) => "mqtt",
             Self::Child(_) => "child",
             Self::Republish(_) => "republish",
+            Self::Alarm(_) => "alarm",
         }
     }
 
@@ -229,7 +232,7 @@ impl TargetKeys {
             | Self::Influx(InfluxKeys { url, tls, .. })
             | Self::Mqtt(MqttKeys { url, tls, .. }) => (Some(url), Some(tls)),
             Self::Kafka(kafka) => (None, Some(&kafka.tls)),
-            Self::Child(_) | Self::Republish(_) => (None, None),
+            Self::Child(_) | Self::Republish(_) | Self::Alarm(_) => (None, None),
         }
     }
 
@@ -275,7 +278,7 @@ impl TargetKeys {
             Self::Postgres(postgres) => postgres.check(),
             Self::Kafka(kafka) => kafka.check(),
             Self::Child(child) => child.check(),
-            Self::Republish(_) => Ok(()),
+            Self::Republish(_) | Self::Alarm(_) => Ok(()),
         }
     }
 }

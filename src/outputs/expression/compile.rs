@@ -73,6 +73,8 @@ pub enum Vocabulary {
     Message,
     /// One `item` of a message.
     Item,
+    /// A message for an alarm rule, with the config of its device.
+    Alarm,
     /// A device with its twin.
     Device,
 }
@@ -212,6 +214,7 @@ impl Compiler {
         let known = match self.vocabulary {
             Vocabulary::Device => DEVICE_VARIABLES,
             Vocabulary::Message | Vocabulary::Item => MESSAGE_VARIABLES,
+            Vocabulary::Alarm => &[MESSAGE_VARIABLES, &["config"][..]].concat()[..],
         };
         match known.iter().copied().find(|known| *known == name) {
             Some("item" | "index") if self.vocabulary != Vocabulary::Item => {

@@ -1,8 +1,10 @@
 //! Renders a message into the records that are sent to a target.
 //!
 //! Reading order: [`subject`] has the variables of a message, [`items`] splits it for `each`, and [`formats`] writes a
-//! record without `fields`. Decoding and all expressions of one message share one budget.
+//! record without `fields`. [`alarm`] makes the record of an alarm rule. Decoding and all expressions of one message
+//! share one budget.
 
+mod alarm;
 mod formats;
 mod items;
 mod subject;
@@ -22,6 +24,7 @@ use rookery_engine::mqtt::properties::Properties;
 use serde_json::{Map, Value as Json};
 use smol_str::SmolStr;
 
+pub(crate) use self::alarm::AlarmReading;
 use self::subject::RenderedMessage;
 pub(crate) use self::subject::{ReceiverProperties, device_of, user_properties};
 use crate::datum::{Datum, NotWritten};
@@ -52,6 +55,8 @@ pub(crate) struct OutputRecord {
     pub binary_fields: u128,
     /// Why a record for a local target has no body. With other targets, an error fails the whole message.
     pub error: Option<String>,
+    /// Set for the target `alarm`.
+    pub alarm: Option<AlarmReading>,
 }
 
 impl OutputRecord {
@@ -109,16 +114,23 @@ pub(crate) struct Renderer {
     pub definition: Arc<Definition>,
     space: SpaceId,
     id: String,
+    is_preview: bool,
 }
 
 impl Renderer {
     /// `id` is the ID of the output.
     pub fn new(definition: Arc<Definition>, space: SpaceId, id: String) -> Self {
-        Self { definition, space, id }
+        Self { definition, space, id, is_preview: false }
+    }
+
+    /// A renderer for sample messages, whose devices need not exist.
+    pub fn for_preview(definition: Definition, space: SpaceId) -> Self {
+        Self { is_preview: true, ..Self::new(Arc::new(definition), space, String::new()) }
     }
 
     /// Why the target does not take a message, if so.
-    fn reason_to_skip(&self, message: &QueuedMessage, catalog: &Catalog) -> Option<&'static str> {
+    fn reason_to_skip(&self, subject: &RenderedMessage<'_>) -> Option<&'static str> {
+        let RenderedMessage { message, catalog, .. } = *subject;
         let trail = || BridgeTrail::of(Properties::from_checked(&message.properties), &message.payload);
         match &self.definition.target {
             TargetKeys::Mqtt(_) if trail().has_passed(&self.id) => Some("it has passed this bridge before"),
@@ -129,6 +141,7 @@ impl Renderer {
             }
             TargetKeys::Child(child) if !child.is_source(&message.topic) => Some(child.sources()),
             TargetKeys::Republish(_) if kind_of(&message.topic) == Some(Kind::Commands) => Some(NO_COMMANDS),
+            TargetKeys::Alarm(_) => subject.alarm_obstacle(self.is_preview),
             target if target.is_local() && is_republished(catalog, &self.space, message) => {
                 Some("the message has already been republished")
             }
@@ -138,10 +151,10 @@ impl Renderer {
 
     /// Device names and labels come from `catalog`.
     pub fn render(&self, message: &QueuedMessage, catalog: &Catalog) -> Result<Rendering, RenderError> {
-        if let Some(skipped) = self.reason_to_skip(message, catalog) {
+        let subject = RenderedMessage::new(message, catalog, &self.space, &self.definition.decoder);
+        if let Some(skipped) = self.reason_to_skip(&subject) {
             return Ok(Rendering { skipped, ..Rendering::default() });
         }
-        let subject = RenderedMessage::new(message, catalog, &self.space, &self.definition.decoder);
         let source = |name: &str| subject.variable(name);
         let mut evaluation = Evaluation {
             definition: &self.definition,
@@ -169,13 +182,16 @@ struct Evaluation<'a> {
 
 impl Evaluation<'_> {
     fn add_records(&mut self) -> Result<(), RenderError> {
-        let Definition { when, each, decoder, .. } = self.definition;
+        let Definition { when, each, decoder, alarm, .. } = self.definition;
         let is_per_item =
             |when: &&Expression| when.variables.contains("item") || when.variables.contains("index");
         if !self.passes(when.as_ref().filter(|when| !is_per_item(when)))? {
             return Ok(());
         }
         let id = self.subject.message.id();
+        if let Some(alarm) = alarm {
+            return self.add_alarm_record(id, alarm);
+        }
         let Some(each) = each else { return self.add_record(id, None, None) };
         let items = items::items_of(&self.value("each", each)?, decoder.is_binary(), &self.subject.budget)
             .map_err(|error| invalid("each", error))?;

@@ -4,11 +4,13 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rookery_engine::clock;
 use rookery_engine::domain::address::{CanonicalTopic, DEVICES, LIFECYCLE};
 use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::QueuedMessage;
+use rookery_engine::domain::twin;
 use rookery_engine::mqtt::properties::{Properties, Property};
 use serde::Deserialize;
 
@@ -138,6 +140,17 @@ impl<'a> RenderedMessage<'a> {
         Ok(Datum::object(entries, budget)?)
     }
 
+    /// The config of the publisher's twin. An empty map if there is none, or if it is not a JSON object.
+    fn config_variable(&self) -> Result<Datum, OverBudget> {
+        let topic = self.device().map(|device| twin::topic(&device.id, Kind::Config, ""));
+        let stored = topic.and_then(|topic| self.catalog.stored_at(self.space, &topic, clock::now()));
+        match stored.map(|stored| PayloadDecoder::Json.decode(&stored.payload, &self.budget)) {
+            Some(Ok(object @ Datum::Map(_))) => Ok(object),
+            Some(Err(Undecodable::OverBudget(limit))) => Err(limit),
+            _ => Datum::object([], &self.budget),
+        }
+    }
+
     pub fn decoded(&self) -> &Result<Datum, Undecodable> {
         self.decoded.get_or_init(|| self.decoder.decode(&self.message.payload, &self.budget))
     }
@@ -168,6 +181,7 @@ impl<'a> RenderedMessage<'a> {
             "client_id" => text(message.envelope.as_ref().map_or("", |envelope| &envelope.client_id))?,
             "device" => device_variable(device_of(message), self.device(), budget)?,
             "addressee" => self.addressee_variable()?,
+            "config" => self.config_variable()?,
             _ => return Err(NoValue::failed(format_args!("unknown variable {name}"))),
         })
     }

@@ -58,6 +58,7 @@ struct Answer {
 
 /// Ends when every message is finished or back in its lane, or when the runner stops.
 pub(super) async fn deliver(state: Arc<RunnerState>, batch: LaneBatch) {
+    let Ok(()) = state.unless_stopping(state.target.before_rendering()).await else { return };
     let Ok(Some(rendered)) = state.unless_stopping(render(&state, batch.messages)).await else { return };
     let is_one_by_one = batch.doubt.is_some() || state.renderer.definition.is_one_by_one();
     // The message in doubt may have no records any more, for example because it has expired.

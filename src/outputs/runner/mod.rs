@@ -143,6 +143,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             // Acknowledge first, so that a partition's next leader does not resend finished messages.
             runner.acknowledge();
             state.lanes.lock().set_partitions(partitions);
+            state.target.set_partitions(partitions);
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
         }
         runner.update_memory(wanted.memory_bytes);

@@ -25,12 +25,20 @@ pub(crate) type SendFuture<'a> = BoxFuture<'a, Result<(), SendFailure>>;
 /// A target. It connects on first use and keeps its connections. The runner decides on retries, and cancels a call by
 /// dropping it. Everything that the remote side sends is untrusted, in content and in length.
 pub(crate) trait OutputTarget: Send + Sync {
+    /// Runs before each batch is rendered.
+    fn before_rendering(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Sends records in order, and confirms each in `receipts` as soon as the remote side has it. A call that succeeds
     /// has confirmed at least one; the runner sends the rest in further calls.
     fn send<'a>(&'a self, batch: &'a [BatchEntry<'a>], receipts: &'a Arc<SendReceipts>) -> SendFuture<'a>;
 
     /// Connects, logs in, and checks what can be checked without a message.
     fn test(&self) -> SendFuture<'_>;
+
+    /// Tells the target which partitions its runner reads from now on, as a bit mask.
+    fn set_partitions(&self, _partitions: u64) {}
 
     /// The target's background work while its output runs. Never completes.
     fn run(&self) -> BoxFuture<'_, ()> {

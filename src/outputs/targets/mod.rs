@@ -1,7 +1,8 @@
 //! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka`, the [`bridge`],
 //! [`child`] and [`republish`]. The last two share a [`pipeline`]. [`child_publisher`] publishes as a child, and
-//! [`merge`] keeps its earlier values. [`oauth`] fetches access tokens.
+//! [`merge`] keeps its earlier values. [`alarm`] changes the alarms of devices. [`oauth`] fetches access tokens.
 
+pub(crate) mod alarm;
 mod bridge;
 mod child;
 mod child_publisher;
@@ -87,6 +88,7 @@ pub(crate) fn open_with(
         TargetKeys::Kafka(_) => unreachable!("without the feature no definition has it"),
         TargetKeys::Child(keys) => Box::new(child::ChildTarget::new(host, &output.space, health, keys)),
         TargetKeys::Republish(keys) => Box::new(republish::RepublishTarget::new(host, &output.space, keys)),
+        TargetKeys::Alarm(_) => Box::new(alarm::AlarmTarget::new(host, output, &definition, health)),
         TargetKeys::Mqtt(keys) => {
             Box::new(bridge::BridgeTarget::new(host, output, health, (keys, &secrets), dialer))
         }

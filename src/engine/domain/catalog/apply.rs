@@ -48,6 +48,7 @@ impl Catalog {
             Command::Put(put) => return self.put(put, events).map(Outcome::Put),
             Command::Part(part) => return self.add_part(part),
             Command::ChangeMailbox(change) => return self.change_mailbox(change, events),
+            Command::ChangeAlarms(change) => return self.change_alarms(change, events),
             Command::ChangeRollout(change) => return self.change_rollout(position, change, events),
             Command::ChangeOnboarding(registry, change) => {
                 self.change_provisioning(&registry, change, events)?

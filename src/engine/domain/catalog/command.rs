@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::alarms::alarm_change::AlarmChange;
 use super::device_commands::mailbox_change::MailboxChange;
 use super::entity::{Owner, TopicAliases};
 use super::outgoing::output_table::OutputChange;
@@ -88,6 +89,8 @@ pub enum Command {
     DeleteSession { id: SessionId },
     /// Changes an output.
     ChangeOutput(OutputChange),
+    /// Changes the alarms of a rule. From format 11 on.
+    ChangeAlarms(AlarmChange),
     /// Changes an issuer or authenticator.
     ChangeIdentity(IdentityChange),
     /// Changes a command for a device.

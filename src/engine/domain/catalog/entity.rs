@@ -53,6 +53,8 @@ pub enum Resource {
     /// The name of a deleted device, which is blocked from provisioning.
     BlockedName,
     Rollout,
+    /// An output with the target `alarm`.
+    AlarmRule,
 }
 
 impl fmt::Display for Resource {
@@ -66,6 +68,7 @@ impl fmt::Display for Resource {
             Self::Export => "data stream export",
             Self::Output => "output",
             Self::Rollout => "rollout",
+            Self::AlarmRule => "alarm rule",
             Self::Issuer => "issuer",
             Self::Authenticator => "authenticator",
             Self::DeadLetter => "dead letter",

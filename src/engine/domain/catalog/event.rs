@@ -61,6 +61,8 @@ pub enum Outcome {
     },
     /// This many stored configs were published again.
     Resent(u64),
+    /// This many alarms were acknowledged or cleared.
+    AlarmsChanged(u64),
     /// The last part of a large command has arrived. The caller must decode and apply these chunks.
     Parts(Vec<Bytes>),
     /// The command succeeded, and has no result.

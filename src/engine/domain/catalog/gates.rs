@@ -153,4 +153,7 @@ impl Gate {
     /// A device may retain 100,000 topics, unless the operator has set the quota.
     /// Before: 10,000, and the catalog did not record whether the operator had set that value.
     pub const MORE_RETAINED_TOPICS: Self = Self::since(11);
+    /// A registry or broker may have 64 outputs, unless the operator has set the quota.
+    /// Before: 16, and the catalog did not record whether the operator had set that value.
+    pub const MORE_OUTPUTS: Self = Self::since(11);
 }

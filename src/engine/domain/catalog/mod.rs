@@ -22,6 +22,7 @@
 //! * [`provisioning`]: CAs, issuers and authenticators;
 //! * [`outgoing`]: outputs and lifecycle events;
 //! * [`silence`]: devices that have stopped reporting;
+//! * [`alarms`]: the alarms of devices;
 //! * [`fairness`]: fair shares and folder quotas;
 //! * [`queries`]: lists, search and their indices.
 
@@ -36,6 +37,7 @@ pub mod rejection;
 mod state;
 mod upgrade;
 
+mod alarms;
 mod clients;
 mod device_commands;
 mod endings;
@@ -53,6 +55,9 @@ mod silence;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use alarms::alarm_change::{AlarmAction, AlarmBatch, AlarmChange, AlarmMark, ManualAlarmChange};
+pub use alarms::alarm_query::{AlarmFilter, AlarmPage, ListedAlarm};
+pub use alarms::alarm_table::{AlarmItem, AlarmRuleHead, RuleAlarms};
 pub use clients::admission;
 pub use clients::delayed::{Delay, Moment, TopicDigest, YieldsTo};
 pub use clients::messages::Selection;

@@ -42,6 +42,10 @@ impl PortableRecords {
                 *clock = clock.after_restore();
                 true
             }
+            Record::Alarm(item) => {
+                item.note_restore();
+                true
+            }
             Record::Epoch { .. }
             | Record::Sweep(_)
             | Record::Spared { .. }

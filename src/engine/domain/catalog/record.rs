@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
+use super::alarms::alarm_table::AlarmItem;
 use super::clients::delayed::{Moment, TopicDigest};
 use super::command::CommandPart;
 use super::endings::ending_table::{DeferredClose, Sweep};
@@ -172,6 +173,8 @@ pub enum Record {
     /// A shared subscription.
     Group(Arc<SharedSubscription>),
     Output(Arc<Output>),
+    /// A part of the table of alarms. From format 11 on.
+    Alarm(AlarmItem),
     Issuer(Arc<Issuer>),
     /// The keys and endpoints that were fetched from an issuer.
     IssuerDiscovery(Arc<IssuerDiscovery>),
@@ -284,7 +287,7 @@ impl Catalog {
             self.registries.len() + self.devices.weight() + self.brokers.len() + self.space_credentials.len(),
             self.operations.len() + self.idempotency.len() + self.tokens.len() + self.tombstones.len(),
             self.sessions.count() + self.persistent.count(),
-            self.wills.table.len() + self.spool.entries.len(),
+            self.wills.table.len() + self.spool.entries.len() + self.alarms.count(),
         ];
         let records = tables.iter().sum::<usize>() as u64 + messages + pending.count + finished.count;
         let records = records
@@ -311,6 +314,7 @@ impl Catalog {
                 outcome: Arc::clone(outcome),
             }))
             .chain(items.map(|(registry, item)| Record::Onboarding { registry: registry.clone(), item }))
+            .chain(self.alarms.items().map(Record::Alarm))
             .chain(self.revocations.batches().map(Record::Revocations))
             .chain(
                 self.restorable

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
+use super::alarms::alarm_table::AlarmTable;
 use super::clients::message_table::Messages;
 use super::clients::session_table::Sessions;
 use super::command::CommandPart;
@@ -83,6 +84,7 @@ pub struct Catalog {
     pub(super) seen: OrdMap<SessionId, Arc<Seen>>,
     pub(super) groups: SharedSubscriptionTable,
     pub(super) outputs: OutputTable,
+    pub(super) alarms: AlarmTable,
     pub(super) identities: IdentityTable,
     pub(super) mailboxes: Mailboxes,
     pub(super) rollouts: RolloutTable,
@@ -236,6 +238,7 @@ impl Catalog {
             running_time: RunningTime::default(),
             certificates_are_clean: false,
             silence: self.silence.after_restore(),
+            alarms: self.alarms.after_restore(),
             ..self.without_carriers().with_rollouts_paused()
         }
     }
@@ -290,6 +293,7 @@ impl Catalog {
     pub fn restored_with_sessions(&self, deadline: Timestamp) -> Self {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
         restored.silence = self.silence.after_restore();
+        restored.alarms = self.alarms.after_restore();
         restored.finish_expiry_caps();
         while !restored.endings.is_empty() {
             restored.end_next_piece(None, &mut Vec::new());

@@ -195,6 +195,10 @@ pub struct QueueReport {
     pub totals: Option<QueueTotals>,
     /// Set if the session is connected and has messages, but has long acknowledged none.
     pub stalled_since: Option<Timestamp>,
+    /// The number of the oldest message that is not acknowledged, and that of the next new message. A node of release
+    /// 0.10.0 reports 0 for both.
+    pub head_number: u64,
+    pub end_number: u64,
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ impl DropLog {
         let mut counts = self.metrics.dropped_of_outputs.lock();
         counts.retain(|id, _| catalog.output_of_queue(*id).is_some());
         for (id, messages) in std::mem::take(&mut self.recent) {
-            if let Some(output) = catalog.output_of_queue(id) {
+            if let Some(output) = catalog.output_of_queue(id).filter(|it| !it.keeps_only_examples(id)) {
                 *counts.entry(output.id).or_default() += messages;
             }
         }
@@ -70,7 +70,9 @@ impl DropLog {
             let messages = std::mem::take(&mut drops.messages);
             drops.quiet_until = now.plus_seconds(LOG_INTERVAL_S);
             let limit = if drops.reason == DropReason::Age { "age" } else { "size" };
-            if let Some(output) = catalog.output_of_queue(address.queue) {
+            if let Some(output) =
+                catalog.output_of_queue(address.queue).filter(|it| !it.keeps_only_examples(address.queue))
+            {
                 let space = output.space.as_str();
                 let are_dead_letters = address.queue != output.id;
                 let policy = catalog.joint_queue_policy(address.queue);

@@ -204,6 +204,8 @@ fn report(id: QueueId, turn: &LeaderTurn<'_>, statistics: &BacklogStatistics) ->
         last_drop_reason: state.drop_history().and_then(|drops| drops.last_reason),
         totals: state.ledger.as_ref().map(QueueLedger::totals).or_else(opening),
         stalled_since: statistics.stalled_since(id, turn.now),
+        head_number: state.head.number,
+        end_number: state.end.number,
     }
 }
 

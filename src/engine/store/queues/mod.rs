@@ -325,7 +325,10 @@ impl Queues {
     }
 
     /// Waits until the partition's leader has applied everything that was acknowledged before the call.
-    pub(super) async fn catch_up(&self, partition: u16, epoch: u64) -> Result<(), QueueError> {
+    ///
+    /// # Errors
+    /// [`QueueError`].
+    pub async fn catch_up(&self, partition: u16, epoch: u64) -> Result<(), QueueError> {
         let (sender, applied) = oneshot::channel::<()>();
         let nothing =
             QueueBatch { stamp: Stamp::default(), commands: vec![QueueCommand::Taken(Stamp::default())] };

@@ -1,5 +1,6 @@
 //! Tests of the encoding of commands and snapshots, and of the whole store on a real directory.
 
+mod alarms;
 mod certificates;
 mod commands;
 mod devices;

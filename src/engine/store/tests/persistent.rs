@@ -90,7 +90,7 @@ fn close(index: u32, epoch: u64, at: Timestamp) -> Command {
     })
 }
 
-fn output() -> Arc<Output> {
+pub(super) fn output() -> Arc<Output> {
     Arc::new(Output {
         id: QueueId(u64::MAX - 1),
         space: SpaceId::Registry(RegistryId::new("r1")),
@@ -102,6 +102,7 @@ fn output() -> Arc<Output> {
         stated_limits: Default::default(),
         is_paused: false,
         is_paused_by_restore: false,
+        alarm: None,
         is_trusted: true,
         reads_client_id: false,
         removed_filters: Vec::new(),
@@ -138,7 +139,7 @@ fn commands() -> Vec<Command> {
         Command::SetLimits(CatalogLimits {
             sessions_per_device_max: 1,
             sessions_per_login_max: 9,
-            outputs_per_space_max: 3,
+            outputs_per_space_max: Some(3),
             outputs_max: 4,
             output_queue_bytes_max: 1 << 20,
             ..CatalogLimits::default()

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::alarms::{alarm_change_from_wire, alarm_change_to_wire};
 use super::change::{change_from_wire, change_to_wire};
 use super::delayed::{delayed_from_wire, delayed_to_wire};
 use super::exchanges::{tag_from_wire, tag_to_wire};
@@ -73,6 +74,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::Part(part) => Body::Part(part_to_wire(part)),
         Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
         Command::ChangeOutput(change) => Body::ChangeOutput(output_change_to_wire(change)),
+        Command::ChangeAlarms(change) => Body::ChangeAlarms(alarm_change_to_wire(change)),
         Command::ChangeIdentity(change) => Body::ChangeIdentity(identity_change_to_wire(change)),
         Command::ChangeMailbox(change) => Body::ChangeMailbox(mailbox_change_to_wire(change)),
         Command::ChangeRollout(change) => Body::ChangeRollout(rollout_change_to_wire(change)),
@@ -165,6 +167,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::Part(part) => Command::Part(part_from_wire(&part)),
         Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },
         Body::ChangeOutput(change) => Command::ChangeOutput(output_change_from_wire(change)?),
+        Body::ChangeAlarms(change) => Command::ChangeAlarms(alarm_change_from_wire(change)?),
         Body::ChangeIdentity(change) => Command::ChangeIdentity(identity_change_from_wire(change)?),
         Body::ChangeMailbox(change) => Command::ChangeMailbox(mailbox_change_from_wire(change)?),
         Body::ChangeRollout(change) => Command::ChangeRollout(rollout_change_from_wire(change)?),

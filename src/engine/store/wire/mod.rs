@@ -6,12 +6,13 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`], [`delayed`] and [`quotas`].
+//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`], [`delayed`], [`alarms`] and [`quotas`].
 //! [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
 //! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
 //! the most frequent snapshot items faster, from their [`fields`].
 
+mod alarms;
 mod change;
 mod command;
 mod delayed;

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
 
+use super::alarms::{
+    alarm_details_from_wire, alarm_details_to_wire, alarm_rule_from_wire, alarm_rule_to_wire,
+};
 use super::device_type::{device_type_from_wire, device_type_to_wire};
 use super::mailbox::{device_command_from_wire, device_command_to_wire};
 use super::persistent::partition_from_wire;
@@ -54,6 +57,7 @@ pub(super) fn output_to_wire(output: &Output) -> pb::Output {
         is_trusted: output.is_trusted,
         reads_client_id: output.reads_client_id,
         removed_filters: output.removed_filters.iter().map(ToString::to_string).collect(),
+        alarm: output.alarm.map(alarm_rule_to_wire),
         definition: output.definition.to_string(),
         secrets: secrets_to_wire(&output.secrets),
     }
@@ -89,6 +93,7 @@ pub(super) fn output_from_wire(output: pb::Output) -> Result<Arc<Output>, WireEr
         is_trusted: output.is_trusted,
         reads_client_id: output.reads_client_id,
         removed_filters: output.removed_filters.into_iter().map(Into::into).collect(),
+        alarm: output.alarm.as_ref().map(alarm_rule_from_wire).transpose()?,
         definition: output.definition.into(),
         secrets: secrets_from_wire(output.secrets),
     }))
@@ -170,6 +175,7 @@ pub(super) fn lifecycle_to_wire(event: &LifecycleEvent) -> pb::LifecycleEvent {
         address: address.flatten().map(|it| it.to_string()).unwrap_or_default(),
         command: event.command.as_deref().map(device_command_to_wire),
         silence: event.silence.map(silence_details_to_wire),
+        alarm: event.alarm.as_deref().map(alarm_details_to_wire),
     }
 }
 
@@ -186,5 +192,6 @@ pub(super) fn lifecycle_from_wire(event: pb::LifecycleEvent) -> Result<Lifecycle
         client: event.client_id.map(|client_id| (client_id.into(), event.address.parse().ok())),
         command: event.command.map(device_command_from_wire).transpose()?,
         silence: event.silence.map(silence_details_from_wire),
+        alarm: event.alarm.map(alarm_details_from_wire).transpose()?,
     })
 }

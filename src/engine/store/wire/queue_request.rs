@@ -197,6 +197,8 @@ impl QueueAnswer {
             last_drop_reason: report.last_drop_reason.map(|reason| reason as u32),
             totals: report.totals.as_ref().map(totals_to_wire),
             stalled_since: report.stalled_since.map(|at| at.nanoseconds),
+            head_number: report.head_number,
+            end_number: report.end_number,
         };
         let answer = pb::QueueAnswer {
             first: Some(position_to_wire(self.page.first)),
@@ -225,6 +227,8 @@ impl QueueAnswer {
                 last_drop_reason: report.last_drop_reason.map(drop_reason_from_wire).transpose()?,
                 totals: report.totals.as_ref().map(totals_from_wire).transpose()?,
                 stalled_since: report.stalled_since.map(time),
+                head_number: report.head_number,
+                end_number: report.end_number,
             })
         };
         let reports = reports.into_iter().map(report).collect::<Result<_, WireError>>()?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
 
+use super::alarms::{alarm_item_from_wire, alarm_item_to_wire};
 use super::command::{part_from_wire, part_to_wire};
 use super::delayed::{cleared_topic_from_wire, cleared_topic_to_wire};
 use super::endings::{
@@ -307,6 +308,7 @@ fn record_to_wire(record: &Record) -> Item {
             monitoring: Some(monitoring_to_wire(monitoring)),
             heard: *heard,
         }),
+        Record::Alarm(item) => Item::Alarm(alarm_item_to_wire(item)),
         Record::Silence(item) => Item::Silence(silence_item_to_wire(item)),
         Record::Quotas(folder, quotas) => Item::Quotas(quotas_to_wire(folder, quotas)),
         Record::Epoch { node, epoch } => Item::Epoch(pb::NodeEpoch { node: *node, epoch: *epoch }),
@@ -400,6 +402,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
             monitoring: monitoring_from_wire(seen.monitoring)?,
             heard: seen.heard,
         },
+        Item::Alarm(item) => Record::Alarm(alarm_item_from_wire(item)?),
         Item::Silence(item) => Record::Silence(silence_item_from_wire(item)?),
         Item::Quotas(quotas) => quotas_from_wire(&quotas)?,
         Item::Epoch(epoch) => Record::Epoch { node: epoch.node, epoch: epoch.epoch },

@@ -66,7 +66,9 @@ impl Catalog {
     pub fn used_by(&self, space: &SpaceId, resource: SharedResource) -> u64 {
         match resource {
             SharedResource::StoredBytes => {
-                self.usage.stored_bytes.of_space(space) + self.revocations.usage().of_space(space)
+                self.usage.stored_bytes.of_space(space)
+                    + self.revocations.usage().of_space(space)
+                    + self.alarms.usage().of_space(space)
             }
             SharedResource::QueueBytes => 0,
             SharedResource::CommandBytes => self.usage.pending_command_bytes.of_space(space),
@@ -82,7 +84,8 @@ impl Catalog {
             SharedResource::StoredBytes => Holding {
                 space: self.used_by(space, resource),
                 folder: self.usage.stored_bytes.of_folder(folder)
-                    + self.revocations.usage().of_folder(folder),
+                    + self.revocations.usage().of_folder(folder)
+                    + self.alarms.usage().of_folder(folder),
             },
             SharedResource::CommandBytes => self.usage.pending_command_bytes.holding(folder, space),
             _ => Holding {

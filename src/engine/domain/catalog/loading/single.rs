@@ -70,6 +70,7 @@ impl Catalog {
             Record::ExpiryCap { space, cap } => self.persistent.caps.entry(space).or_default().push(cap),
             Record::Group(group) => self.insert_shared_subscription(group)?,
             Record::Output(output) => self.insert_output(output)?,
+            Record::Alarm(item) => self.insert_alarm_item(item)?,
             Record::Issuer(issuer) => self.insert_issuer(issuer)?,
             Record::IssuerDiscovery(discovery) => self.insert_discovery(discovery)?,
             Record::Authenticator(authenticator) => self.insert_authenticator(authenticator)?,

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::domain::alarm::event::AlarmDetails;
 use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::event::Event;
 use crate::domain::catalog::gates::Gate;
@@ -18,12 +19,13 @@ use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::session::Session;
 use crate::domain::timestamp::Timestamp;
 
-/// The connection, command or silence that an event refers to.
+/// The connection, command, silence or alarm that an event refers to.
 #[derive(Clone, Copy)]
 pub(in crate::domain::catalog) enum LifecycleSource<'a> {
     Connection(&'a Session),
     Command(&'a Arc<MailboxCommand>),
     Silence(SilenceDetails),
+    Alarm(&'a AlarmDetails),
 }
 
 impl Catalog {
@@ -130,10 +132,18 @@ impl Catalog {
                 None
             },
             silence: if let Some(LifecycleSource::Silence(it)) = source { Some(it) } else { None },
+            alarm: if let Some(LifecycleSource::Alarm(it)) = source {
+                Some(Box::new(it.clone()))
+            } else {
+                None
+            },
         });
         let item = SpoolItem::Lifecycle(Arc::clone(&event));
         // Like a last will, an event cannot be retried, so it gets twice the usual spool limit.
-        let misses_queues = is_queued && !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
+        // Each `raised` needs its `cleared`, so alarms have no limit here. Outputs pace the changes that they propose,
+        // and the other events are bounded by the stored alarms.
+        let misses_queues =
+            is_queued && kind != LifecycleKind::Alarm && !self.spool.has_room(&item, 2 * SPOOL_BYTES_MAX);
         if is_queued && !misses_queues {
             self.add_to_spool(item, None, events);
         }

@@ -173,6 +173,7 @@ impl Catalog {
                 let output = known(id)?;
                 self.outputs.by_name.remove(&(output.space.clone(), output.name.clone()));
                 self.outputs.by_id.remove(&id);
+                self.alarms.delete_rule(id);
                 output
             }
         };
@@ -185,8 +186,16 @@ impl Catalog {
         self.check_space(&output.space)?;
         let before = self.require_output(&output.space, &output.name).ok();
         let is_next = match before {
-            Some(before) => before.id == output.id && before.revision + 1 == output.revision,
-            None => output.revision == 1 && !self.outputs.by_id.contains_key(&output.id),
+            Some(before) => {
+                before.id == output.id
+                    && before.revision + 1 == output.revision
+                    && before.alarm.is_some() == output.alarm.is_some()
+            }
+            None => {
+                output.revision == 1
+                    && !self.outputs.by_id.contains_key(&output.id)
+                    && self.alarms.rule(output.id).is_none()
+            }
         };
         if !is_next {
             return Err(Rejection::ChangedConcurrently {
@@ -196,7 +205,8 @@ impl Catalog {
         }
         if before.is_none() {
             let of_space = self.outputs_of(&output.space).count();
-            check_count(of_space, Some(self.limits.outputs_per_space_max), Limit::OutputsPerSpace)?;
+            let max = self.limits.outputs_of_space_max(self.has(Gate::MORE_OUTPUTS));
+            check_count(of_space, Some(max), Limit::OutputsPerSpace)?;
             check_count(self.outputs.by_id.len(), Some(self.limits.outputs_max), Limit::Outputs)?;
             self.check_share(&output.space, SharedResource::Outputs, 1)?;
         }

@@ -53,7 +53,7 @@ impl Catalog {
         parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.topic_list_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
-        parts.add(StoredMessages, self.messages.memory_bytes());
+        parts.add(StoredMessages, self.messages.memory_bytes() + self.alarms.usage().total());
         for commands in [&self.mailboxes.open, &self.mailboxes.done] {
             parts.add(Commands, commands.bytes + commands.count * COMMAND_BYTES);
         }

@@ -82,6 +82,9 @@ impl Catalog {
             let Some(before) = self.placements.get(number).filter(is_current).cloned() else { continue };
             let after = before.changed(change, self.next_stamp());
             Arc::make_mut(&mut self.placements)[number] = after;
+            if kind == PlacementKind::Restart {
+                self.alarms.reset_marks(partition);
+            }
             if let PlacementKind::Restart | PlacementKind::Continue(_) = kind {
                 self.interrupt_partition(partition, kind == PlacementKind::Restart, events);
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
+use crate::domain::alarm::event::AlarmClearReason;
 use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::command::{CreateDevice, UpdateDevice};
 use crate::domain::catalog::entity::{Device, Owner, Resource, TopicAliases};
@@ -151,7 +152,8 @@ impl Catalog {
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device.into())))
     }
 
-    /// Disconnects a disabled device. Otherwise, if its aliases changed, retries the assignment of waiting commands.
+    /// Disconnects a disabled device, and clears its alarms. Otherwise, if its aliases changed, retries the assignment
+    /// of waiting commands.
     pub(super) fn device_access_changed(
         &mut self,
         before: &Device,
@@ -160,6 +162,7 @@ impl Catalog {
     ) {
         if device.is_disabled {
             self.retire_certificates(device);
+            self.clear_alarms_of(device, AlarmClearReason::DeviceDisabled, events);
             let principal =
                 Principal::Device { device: device.id.clone(), registry: device.registry_id.clone() };
             for id in self.sessions.of_entity(&principal) {
@@ -185,6 +188,7 @@ impl Catalog {
         let space = SpaceId::Registry(registry_id.clone());
         self.change_messages(&space, |messages| messages.remove_device(&registry_id, &id));
         self.silence.remove_mark(&registry_id, &id);
+        self.clear_alarms_of(&device, AlarmClearReason::DeviceDeleted, events);
         let principal = Principal::Device { device: id.clone(), registry: registry_id.clone() };
         self.end_sessions_of(&principal, events);
         self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);

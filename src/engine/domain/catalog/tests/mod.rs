@@ -1,5 +1,6 @@
 //! Tests of the catalog as a whole. The fixture has the same devices and aliases as the fixture of the topic tests.
 
+mod alarms;
 mod alias_cases;
 mod applications;
 mod calls;

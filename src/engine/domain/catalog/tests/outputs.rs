@@ -25,6 +25,7 @@ pub(super) fn output(registry: &str, topics: &[&str]) -> Output {
         stated_limits: StatedLimits::default(),
         is_paused: false,
         is_paused_by_restore: false,
+        alarm: None,
         is_trusted: true,
         reads_client_id: false,
         removed_filters: Vec::new(),
@@ -68,7 +69,10 @@ fn a_registry_stays_while_it_has_an_output() {
 #[test]
 fn quotas_reject_new_outputs_but_allow_updates() {
     let limits = [
-        (CatalogLimits { outputs_per_space_max: 1, ..CatalogLimits::default() }, Limit::OutputsPerSpace),
+        (
+            CatalogLimits { outputs_per_space_max: Some(1), ..CatalogLimits::default() },
+            Limit::OutputsPerSpace,
+        ),
         (CatalogLimits { outputs_max: 1, ..CatalogLimits::default() }, Limit::Outputs),
     ];
     for (limits, limit) in limits {
