@@ -92,6 +92,8 @@ cases!(exactly_once in exactly_once {
     awkward_payloads(postgres),
 });
 
+cases!(alarm_faults in alarm_faults { closed_before_the_deadline, unchanging_messages_write_nothing });
+
 cases!(lifecycle in lifecycle {
     of_one_device,
     who_hears,

@@ -29,6 +29,12 @@ cases!(refusals in refusals {
     forbidden_topic(mosquitto),
 });
 
+cases!(alarm_faults in alarm_faults {
+    all_nodes_are_killed,
+    closed_before_the_leader_is_killed,
+    a_storm_while_leaders_die,
+});
+
 cases!(kafka_reference in kafka_reference { rolling_restart_and_replaced_broker });
 cases!(containment in containment { outputs_take_turns });
 cases!(upgrade in upgrade { from_previous_release(postgres) });

@@ -16,7 +16,9 @@ use crate::{
     },
     history::{Deed, Event, History, MessageNumber, SessionNumber, What},
     nemesis::{Limits, Nemesis},
-    workload::{Workload, children::Children, habits::Habits, silence::Silence, wakers::Wakers},
+    workload::{
+        Workload, alarms::Alarms, children::Children, habits::Habits, silence::Silence, wakers::Wakers,
+    },
 };
 
 /// Time of faults in a default run.
@@ -50,6 +52,7 @@ pub(super) fn seed() -> u64 {
 pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: bool) {
     let silence = run(Silence::start(cluster, total));
     let children = run(Children::start(cluster));
+    let alarms = run(Alarms::start(cluster));
     let wakers = run(Wakers::start(cluster));
     let habits = run(Habits::start(cluster));
     let workload = run(Workload::start(Arc::clone(cluster), seed));
@@ -61,6 +64,9 @@ pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: 
     run(wakers.finish());
     if let Some(children) = children {
         run(children.finish());
+    }
+    if let Some(alarms) = alarms {
+        run(alarms.finish());
     }
     if let Some(silence) = silence {
         run(silence.finish());

@@ -2,6 +2,7 @@
 //! sleep and return on another node, some use QoS 2 or share a subscription, some fight for one identifier, and the
 //! catalog is written. Everything is noted in the history.
 
+pub mod alarms;
 pub mod children;
 mod client;
 mod fleet;
