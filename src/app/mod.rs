@@ -54,7 +54,7 @@ use rookery_egress::Egress;
 use rookery_engine::actors::address::own_node::OwnNode;
 use rookery_engine::actors::environment::{ConnectionSettings, Environment, Foundation, StorageHandles};
 use rookery_engine::actors::forward::Forwarding;
-use rookery_engine::actors::peer::Peers;
+use rookery_engine::actors::peer::{Peers, report_congestion};
 use rookery_engine::actors::session::authenticator::Authenticator;
 use rookery_engine::actors::session::fence;
 use rookery_engine::actors::shard::wheel::TICK_MS;
@@ -432,6 +432,8 @@ fn watch(
     let pacing =
         Arc::clone(&environment.spaces.store_pacing).watch_partitions(store.catalog(), store.queues());
     service.spawn(task::essential("store windows", pacing).boxed());
+    let reports = report_congestion(Arc::clone(&environment.dispatcher));
+    service.spawn(task::essential("congestion reports", reports).boxed());
     let trimming = monitor::history_trimming::run(Arc::clone(store), Arc::clone(&conditions.sharing));
     service.spawn(task::optional("history trimming", trimming).boxed());
     service.spawn(task::optional("disk warnings", disk::watch(store.status(), store.queues())).boxed());

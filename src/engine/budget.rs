@@ -15,9 +15,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The credit is a quarter of the room that a measurement has found. Work that cannot wait may use the other three.
-const OVERDRAFT_FACTOR: i64 = 3;
-
 /// What a measurement allows until the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryAllowance {
@@ -45,8 +42,6 @@ pub struct MemoryBudget {
     /// A charge that takes the credit down to this level requests a measurement.
     measure_at: AtomicI64,
     measurement_due: Notify,
-    /// The rest of the memory that the credit is a fraction of.
-    overdraft_max: AtomicI64,
     held: AtomicU64,
     promised: AtomicU64,
     held_max: AtomicU64,
@@ -63,7 +58,6 @@ impl Default for MemoryBudget {
             credit: AtomicI64::new(i64::MAX),
             measure_at: AtomicI64::new(0),
             measurement_due: Notify::new(),
-            overdraft_max: AtomicI64::new(0),
             held: AtomicU64::new(0),
             promised: AtomicU64::new(0),
             held_max: AtomicU64::new(u64::MAX),
@@ -84,7 +78,6 @@ impl MemoryBudget {
         let credit = signed(allowance.credit_bytes);
         self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
         self.credit.store(credit, Ordering::Relaxed);
-        self.overdraft_max.store(credit.saturating_mul(OVERDRAFT_FACTOR), Ordering::Relaxed);
         self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
         self.room_to_hold.notify_waiters();
     }
@@ -109,11 +102,6 @@ impl MemoryBudget {
     /// The bytes that may still be spent; 0 if the credit is overdrawn.
     pub fn credit(&self) -> usize {
         usize::try_from(self.credit.load(Ordering::Relaxed)).unwrap_or(0)
-    }
-
-    /// Whether work that cannot wait still fits into the measured memory, without the credit's safety margin.
-    pub fn may_overdraw(&self) -> bool {
-        self.credit.load(Ordering::Relaxed) > -self.overdraft_max.load(Ordering::Relaxed)
     }
 
     /// Spends credit, even if there is none left.

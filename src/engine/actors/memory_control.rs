@@ -119,6 +119,7 @@ impl NodeCensus {
             prefetch_bytes_max: memory.prefetch_bytes_max().map(|bytes| bytes / shard_count),
             spare_credit_bytes: spare_bytes.div_ceil(shard_count),
             heavy_tenants: Arc::new(heavy_tenants),
+            arrears_bytes_max: memory.arrears_bytes_max() / shards.len(),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
             read_ahead: Vec::new(),

@@ -18,6 +18,7 @@ use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::{QueuedRoute, Route};
 use crate::actors::routing::dispatcher::{OwnedMessage, StoreConditions};
 use crate::actors::routing::lookup;
+use crate::actors::space::traffic::TenantKey;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::{Catalog, Command, Limit, MailboxChange, Rejection};
@@ -40,6 +41,9 @@ use crate::store::{StoreError, now_ns};
 /// How long a call waits for room in a device's mailbox. After that, the command is proposed anyway and may hit the
 /// quota.
 const MAILBOX_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long a call waits while its tenant is congested on a subscriber's node. After that, the message is sent anyway.
+const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A message from outside of MQTT.
 #[derive(Debug, Clone)]
@@ -197,7 +201,15 @@ pub async fn submit(
     // Before the route is looked up: a route found without a lease may be stale.
     let epoch = epoch(environment).await.ok_or(PublisherError::Fenced)?;
     let space = environment.spaces.space(&principal.space());
-    let route = lookup::compute(&environment.catalog, &space, principal, &LabelSource::Device, topic)?;
+    let compute = || lookup::compute(&environment.catalog, &space, principal, &LabelSource::Device, topic);
+    let mut route = compute()?;
+    if !payload.is_empty() && joins_backlog(environment, &route, qos, retain) {
+        // An output's records can wait on the disk, and a whole batch of waiting ones would time out.
+        if !await_relief(environment, space.tenant()).await && drains_output {
+            return Err(PublisherError::Congested);
+        }
+        route = compute()?;
+    }
     // Checked on the route itself, because a new alias or device can change the meaning of a name at any time.
     if requires_custom_topic && !route.topic.is_custom() {
         return Err(PublisherError::NotCustom);
@@ -255,6 +267,26 @@ pub async fn submit(
         Err(TryRecvError::Closed) => return Err(PublisherError::Closing),
     };
     Ok(SubmittedPublish { receipt, awaited })
+}
+
+/// Whether a message has subscribers on a node where its tenant is congested.
+fn joins_backlog(environment: &Environment, route: &Route, qos: QoS, retain: bool) -> bool {
+    let route = if route.is_stored(retain) { route.without_queues() } else { route.direct(qos) };
+    environment
+        .forwarding
+        .congested_tenants()
+        .get(&route.tenant)
+        .is_some_and(|nodes| nodes.are_on(route, None))
+}
+
+/// Waits for the end of a tenant's congestion. Returns false after [`CONGESTION_WAIT_MAX`].
+async fn await_relief(environment: &Environment, tenant: TenantKey) -> bool {
+    let relief = async {
+        while environment.forwarding.congested_tenants().contains_key(&tenant) {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(CONGESTION_WAIT_MAX, relief).await.is_ok()
 }
 
 /// Builds the command for a publish to a device's `commands` topic. Message Expiry can shorten its lifetime.

@@ -158,6 +158,12 @@ impl MemoryUse {
         self.percent_of_limit(NEARLY_FULL_PERCENT).saturating_sub(self.used_bytes)
     }
 
+    /// How many bytes of messages from other nodes and the log may wait for credit. They fit between the usage at which
+    /// the credit runs out and a nearly full node.
+    pub fn arrears_bytes_max(self) -> usize {
+        usize::try_from(self.limit_bytes / 8).unwrap_or(usize::MAX)
+    }
+
     /// The total that stalled clients may keep while memory is low.
     pub fn overdue_bytes_max(self) -> u64 {
         (self.room_until_nearly_full() / 2).max(self.small_total_bytes())

@@ -76,6 +76,8 @@ impl Feature {
     pub const BUILT_IN_RECEIVE: Self = Self::since(FORMAT_11, "bridges with built-in topics in receive");
     /// Stored messages that have waited in a node, and that the catalog skips after a later write.
     pub const DELAYED_MESSAGES: Self = Self::since(FORMAT_11, "stored messages with their time of arrival");
+    /// A node's report to its peers of the tenants whose publishers must pause.
+    pub const CONGESTION_REPORTS: Self = Self::since(FORMAT_11, "reports of congested tenants");
     /// An approval that the log applies only to the wave that it names.
     pub const WAVE_APPROVALS: Self = Self::since(FORMAT_11, "approvals of a named wave");
     /// Checkpoints that store a message once for several outputs.

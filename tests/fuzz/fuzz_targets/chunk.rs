@@ -44,7 +44,7 @@ fn read(chunk: &[u8]) -> Option<(Topics, Messages)> {
                 assert!(usize::from(topic) < topics.len());
                 messages.push((topic, qos, properties.to_vec(), payload.to_vec()));
             }
-            ChunkFrame::LastAttached(_) => {}
+            ChunkFrame::LastAttached(_) | ChunkFrame::Congestion => {}
             ChunkFrame::Tag(tag) => {
                 let mut writer = ChunkWriter::default();
                 writer.tag(&tag);

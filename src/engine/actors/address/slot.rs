@@ -29,7 +29,7 @@ impl From<SessionId> for OutboxSlot {
 }
 
 /// An [`OutboxSlot`] without the shard number, for use within one shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LocalSlot {
     /// The position within the shard's slab.
     pub index: u32,

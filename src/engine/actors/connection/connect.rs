@@ -36,7 +36,7 @@ use crate::actors::session::gate::GateVerdict;
 use crate::actors::session::lease::SessionLease;
 use crate::actors::session::reply::Reply;
 use crate::actors::shard::pause::PauseReason;
-use crate::actors::shard::{self, ShardState, flusher};
+use crate::actors::shard::{self, ShardState};
 use crate::actors::space::Space;
 use crate::actors::space::traffic::Presence;
 use crate::actors::space_actor::SpaceActor;
@@ -404,8 +404,6 @@ impl ConnectionActor {
                 Phase::Connecting(Box::new(Connecting { session_lease: Some(session_lease), ..*connecting }));
             return self.refuse(shard, Reason::ServerUnavailable, None);
         };
-        // By now the will of the previous session, if any, is in this shard's inbox or already delivered.
-        flusher::drain_inbox(shard);
         self.environment.event_log.connected(&identity, self.peer, &granted.client_id);
         if connecting.session_expiry_s > 0 && granted.persistent.is_none() && self.token.is_none() {
             self.environment.event_log.session_not_kept(&identity.principal, self.peer.ip());

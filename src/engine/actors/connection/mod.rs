@@ -265,8 +265,11 @@ impl ConnectionActor {
     }
 
     fn handle_each(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
-        if matches!(self.phase, Phase::Live(_)) && !shard.check_lease() {
-            return 0;
+        if let Phase::Live(session) = &mut self.phase {
+            if !shard.check_lease() {
+                return 0;
+            }
+            session.logged.begin_sending(shard, session.space.tenant());
         }
         let mut consumed = 0;
         if self.skipped_bytes > 0 {
@@ -489,6 +492,9 @@ impl ConnectionActor {
                 if self.link.wait_for_backlog() =>
             {
                 Flow::Later(PauseReason::Backlog)
+            }
+            Ok(ClientPacket::Subscribe(_)) if session.awaits_inbox(&self.environment, shard, self.slot) => {
+                Flow::Later(PauseReason::Inbox)
             }
             Ok(ClientPacket::Subscribe(_) | ClientPacket::Unsubscribe(_)) => Flow::Pipelined,
             Ok(ClientPacket::Pingreq) => {

@@ -7,6 +7,10 @@
 //!
 //! On a busy machine the Raft log can also be the faster path. So a retained message waits until earlier non-retained
 //! messages have reached the other threads and nodes.
+//!
+//! A message has *reached* a thread once it is in that thread's inbox. A connection's own thread is no exception: after
+//! retained messages, and after the last will and the messages of a previous session, its direct deliveries could
+//! overtake. So it sends through the inbox too, until its tenant has no undelivered messages on the shard.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -20,7 +24,8 @@ use crate::actors::forward::Forwarding;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::inbox::ShardHandle;
 use crate::actors::shard::pause::PauseReason;
-use crate::actors::shard::{Control, ShardState, flusher};
+use crate::actors::shard::{Control, ShardState};
+use crate::actors::space::traffic::TenantKey;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::id::DeviceId;
 use crate::domain::principal::SpaceId;
@@ -41,6 +46,8 @@ pub struct RetainedOrder {
     are_acknowledged: Option<Arc<AtomicBool>>,
     /// Whether the client has disconnected, so that its messages can no longer wait.
     is_forgotten: bool,
+    /// Whether the shard has delivered all that the connection's messages must follow.
+    is_direct: bool,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +92,34 @@ impl Drop for RetainedInFlight {
 }
 
 impl RetainedOrder {
+    /// Tells the shard how to send the connection's next messages.
+    #[inline]
+    pub fn begin_sending(&mut self, shard: &mut ShardState, tenant: TenantKey) {
+        shard.send_as(tenant);
+        if !self.is_direct {
+            self.follow_inbox(shard);
+        }
+    }
+
+    /// As [`Self::begin_sending`], before each packet of a closing connection. That cannot wait for credit or for the
+    /// next turn, so its messages wait in the inboxes instead.
+    pub fn begin_sending_last(&mut self, shard: &mut ShardState, tenant: TenantKey) {
+        self.begin_sending(shard, tenant);
+        if !shard.has_credit() {
+            self.is_direct = false;
+            shard.send_through_inbox();
+            shard.send_unpaid();
+        }
+    }
+
+    #[cold]
+    fn follow_inbox(&mut self, shard: &mut ShardState) {
+        self.is_direct = !shard.has_undelivered(shard.tenant_of_sender());
+        if !self.is_direct {
+            shard.send_through_inbox();
+        }
+    }
+
     /// Tracks a retained message that is about to be proposed.
     pub fn add(
         &mut self,
@@ -148,14 +183,13 @@ impl RetainedOrder {
         self.are_acknowledged.is_none() || self.is_forgotten
     }
 
-    /// Whether all retained messages have completed. If so, drains the shard's inbox, where they may still be waiting,
-    /// so that the next direct delivery cannot overtake them.
+    /// Whether all retained messages have completed. They may then still be waiting in the shard's inbox.
     #[inline(never)]
     fn settle(&mut self, shard: &mut ShardState) -> bool {
         let is_over = self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0;
         if is_over && !self.is_empty() {
             self.topics.clear();
-            flusher::drain_inbox(shard);
+            self.follow_inbox(shard);
         }
         is_over
     }

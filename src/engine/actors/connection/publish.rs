@@ -22,7 +22,7 @@ use crate::actors::routing::lookup;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::waiters::ConnectionWork;
-use crate::actors::shard::{Control, ShardState, flusher};
+use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::actors::store_pacing::{Resume, SpoolRequest, StoreRequest, StoreReservation};
 use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_WORK_BYTES};
@@ -135,7 +135,10 @@ impl LiveSession {
         let mut is_stored = route.may_be_logged(packet.retain);
         let needs_credit = cost > SMALL_WORK_BYTES
             || shard.limits_small_messages(slot.into()) && self.may_delay_small(packet);
-        if needs_credit && !self.has_credit_for(shard, slot, cost, is_stored) {
+        if needs_credit && !self.has_credit_for(shard, slot, cost) {
+            return Flow::Later(PauseReason::Memory);
+        }
+        if shard.is_tenant_congested(route.tenant) && !self.passes_congestion(shard, slot, &route, packet) {
             return Flow::Later(PauseReason::Memory);
         }
         if is_stored && let Some(flow) = self.refuse_for_full_output(environment, shard, slot, &route, packet)
@@ -205,15 +208,26 @@ impl LiveSession {
         !packet.payload.is_empty() && !self.logged.is_forgotten()
     }
 
-    /// Whether a message that needs credit may be sent now. If not, the connection is resumed when it may, unless it
-    /// is closing. A closing connection still proposes all stored messages, whose copies are made later.
+    /// Whether a message that needs credit may be sent now. If not, the connection is resumed when it may. The messages
+    /// of a closing connection wait in the inboxes instead.
     #[inline(never)]
-    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize, is_stored: bool) -> bool {
-        if self.logged.is_forgotten() {
-            is_stored || flusher::may_spend_at_close(shard)
-        } else {
-            shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
-        }
+    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize) -> bool {
+        self.logged.is_forgotten() || shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
+    }
+
+    /// Whether a congested tenant's message may be sent now. If not, the connection is resumed when it may.
+    #[cold]
+    fn passes_congestion(
+        &self,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        packet: &PublishRef<'_>,
+    ) -> bool {
+        let is_stored = route.is_stored(packet.retain);
+        let route = if is_stored { route.without_queues() } else { route.direct(packet.qos) };
+        let bytes = packet.topic.len() + packet.properties.len() + packet.payload.len();
+        !self.may_delay_small(packet) || shard.admit_to_congested(slot, route, is_stored, bytes)
     }
 
     /// The fast path of [`Self::publish`], for a run of QoS 0 packets to the client's previous topic that need no
@@ -234,7 +248,7 @@ impl LiveSession {
         }
         let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX.get());
         let subscribers = route.subscribers as usize;
-        if !shard.has_credit() {
+        if !shard.has_credit() || shard.is_tenant_congested(route.tenant) {
             return None;
         }
         let burst = Burst::read(

@@ -111,6 +111,9 @@ impl ConnectionActor {
             if has_gap && may_be_resent {
                 continue;
             }
+            if let Phase::Live(session) = &mut self.phase {
+                session.logged.begin_sending_last(shard, session.space.tenant());
+            }
             match self.handle_packet(shard, packet, &frame, context) {
                 Flow::Close(reason) => return Some(reason),
                 Flow::Later(_) | Flow::Unnumbered => has_gap |= may_be_resent,

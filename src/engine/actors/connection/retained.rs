@@ -5,9 +5,11 @@
 //! skipped. Closing the session instead would make a client with many topics start over forever.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use rookery_thresholds::Threshold;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::ConnectionActor;
 use super::Phase;
@@ -20,7 +22,8 @@ use crate::actors::shard::delivery::Room;
 use crate::actors::shard::frame::{encode_acknowledged, encode_plain};
 use crate::actors::shard::held::HeldMessage;
 use crate::actors::shard::link::BacklogState;
-use crate::actors::shard::{self, ShardState, flusher};
+use crate::actors::shard::pause::PauseReason;
+use crate::actors::shard::{self, Control, ShardState};
 use crate::actors::space::Space;
 use crate::actors::space_actor::messages::{FilterRequest, StoredDelivery};
 use crate::domain::catalog::{
@@ -48,19 +51,21 @@ pub struct CatchUp {
     held_from_index: u64,
     /// Whether a stored message was sent with QoS 1 or 2, which live ones could still overtake.
     has_used_window: bool,
+    /// Completes when the live messages from before the latest subscription are among the held ones.
+    marker: Option<oneshot::Receiver<()>>,
 }
 
 impl CatchUp {
-    /// Must be called before the SUBSCRIBE is proposed.
-    pub(super) fn new(environment: &Environment, shard: &mut ShardState, session: &LiveSession) -> Self {
-        let held_from_index = environment.catalog.read(Catalog::applied_index);
-        flusher::drain_inbox(shard);
+    /// Must be called after [`LiveSession::awaits_inbox`], and before the SUBSCRIBE is proposed.
+    pub(super) fn new(session: &mut LiveSession) -> Self {
+        let held_from_index = session.subscribe_index.take().map_or(0, NonZeroU64::get);
         let labels = session.identity.credential.labels();
         Self {
             reader: RetainedReader::new(labels.clone()).with_client_id(session.client_id_value()),
             monitoring: MonitoringReader::new(labels.clone(), session.client_id_value()),
             held_from_index,
             has_used_window: false,
+            marker: None,
         }
     }
 
@@ -121,6 +126,29 @@ impl CatchUp {
         }
     }
 
+    /// Whether live messages that are older than the retained ones may still be in the inbox.
+    fn awaits_marker(
+        &mut self,
+        shard: &mut ShardState,
+        target: LocalSlot,
+        catalog: &Catalog,
+        space: &SpaceId,
+    ) -> bool {
+        let Some(marker) = &mut self.marker else { return false };
+        if marker.try_recv() != Err(TryRecvError::Empty) {
+            self.marker = None;
+            self.skip_held(shard, target, catalog, space);
+            return false;
+        }
+        if shard.is_crowded(target, QoS::AtMostOnce, 0)
+            && self.reader.may_be_overtaken()
+            && !shard.has_waiting(target)
+        {
+            self.give_way(shard, target, catalog, space);
+        }
+        true
+    }
+
     /// Lets the messages that are held now go first, and skips the retained messages of their topics.
     fn give_way(&mut self, shard: &mut ShardState, target: LocalSlot, catalog: &Catalog, space: &SpaceId) {
         held_and_stored(shard, target, catalog, space).for_each(|(_, stored)| self.reader.skip(&stored));
@@ -160,6 +188,26 @@ impl ConnectionActor {
 }
 
 impl LiveSession {
+    /// Whether a SUBSCRIBE must pause for [`PauseReason::Inbox`]. Messages of earlier subscriptions would otherwise be
+    /// held back, and follow newer stored ones. A SUBSCRIBE waits only once, however many messages arrive meanwhile.
+    #[cold]
+    pub(super) fn awaits_inbox(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+    ) -> bool {
+        if self.catch_up.is_some() || self.subscribe_index.is_some() {
+            return false;
+        }
+        self.subscribe_index = NonZeroU64::new(environment.catalog.read(Catalog::applied_index));
+        let waits = shard.may_owe(slot.into());
+        if waits {
+            shard.handle().control(Control::Resume(slot.into(), PauseReason::Inbox));
+        }
+        waits
+    }
+
     /// Starts reading the retained messages for the filters that were granted at `position`. With `pacing`, their
     /// states, configs and monitoring messages are read too.
     pub(super) fn begin_retained<'a>(
@@ -186,8 +234,11 @@ impl LiveSession {
         {
             return;
         }
-        // After this the connection has received everything applied before the subscription.
-        flusher::drain_inbox(shard);
+        if shard.may_owe(slot.into()) {
+            let (reached, marker) = oneshot::channel();
+            shard.handle().control(Control::Marker(slot.into(), reached));
+            catch_up.marker = Some(marker);
+        }
         let catalog = environment.catalog.view();
         let principal = &self.identity.principal;
         for (filter, options, is_queued) in granted {
@@ -243,6 +294,9 @@ impl LiveSession {
             self.space.repeat_monitoring();
         }
         let catalog = environment.catalog.view();
+        if catch_up.awaits_marker(shard, target, &catalog, &self.space.id) {
+            return Some(BacklogState::Waits);
+        }
         let principal = &self.identity.principal;
         let mut checked = 0;
         while checked < TOPICS_PER_TURN_MAX.get() {

@@ -1,5 +1,6 @@
 //! The state of a connection after its CONNECT is accepted.
 
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -68,6 +69,8 @@ pub struct LiveSession {
     pub(super) arrival: Option<Box<Moment>>,
     /// The stored messages that new subscriptions must get before live messages.
     pub(super) catch_up: Option<Box<CatchUp>>,
+    /// The applied Raft index when the next SUBSCRIBE was read. Set until its catch-up begins.
+    pub(super) subscribe_index: Option<NonZeroU64>,
     /// The packet IDs of the client's QoS 2 publishes that await PUBREL.
     pub(super) incoming: UnreleasedIdentifiers,
     /// The partition that queues this client's messages for shared subscriptions and outputs. Computed on first use.
@@ -107,6 +110,7 @@ impl LiveSession {
             paced: None,
             arrival: None,
             catch_up: None,
+            subscribe_index: None,
             incoming: UnreleasedIdentifiers::default(),
             home: None,
             topic_aliases: TopicAliases::default(),

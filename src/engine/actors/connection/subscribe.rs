@@ -59,7 +59,7 @@ impl ConnectionActor {
         let subscribes = pipelined::subscribes(bytes, framing, session.is_bridge);
         if let size @ 1.. = subscribes.bytes {
             shard.charge(size * SUBSCRIPTION_COPIES);
-            let is_pending = session.subscribe(&self.environment, shard, self.slot, subscribes, context);
+            let is_pending = session.subscribe(shard, self.slot, subscribes, context);
             if is_pending {
                 self.link.pause(PauseReason::Subscriptions);
             }
@@ -77,13 +77,12 @@ impl LiveSession {
     /// Returns whether the space actor has taken the request.
     fn subscribe(
         &mut self,
-        environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
         run: PacketRun<FilterRequest>,
         context: &Context<ConnectionActor>,
     ) -> bool {
-        let begun = self.catch_up.is_none().then(|| Box::new(CatchUp::new(environment, shard, self)));
+        let begun = self.catch_up.is_none().then(|| Box::new(CatchUp::new(self)));
         let message = Subscribe {
             session_lease: Arc::clone(&self.session_lease),
             span: traces::subscribe(run.filters.len()),

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use super::*;
 use crate::store::{self, Lease, StoreOptions};
 
+mod backpressure;
 mod forwarding;
 mod sessions;
 mod wills;

@@ -71,7 +71,10 @@ fn messages(chunk: &[u8]) -> Vec<(String, QoS, Vec<u8>)> {
     let (mut topics, mut messages) = (Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk).expect("a version") {
         match frame.expect("a chunk") {
-            ChunkFrame::Space(_) | ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) => {}
+            ChunkFrame::Space(_)
+            | ChunkFrame::Tag(_)
+            | ChunkFrame::LastAttached(_)
+            | ChunkFrame::Congestion => {}
             ChunkFrame::Assigned(frame) => frame.read(|assigned, _| {
                 messages.push((
                     assigned.name.to_owned(),

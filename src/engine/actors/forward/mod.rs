@@ -3,7 +3,7 @@
 //!
 //! [`outgoing`] has each shard's send buffers, and [`wire`] defines the chunk format. This file has the state that all
 //! threads share: the links, the backlog limit, and acknowledgements for threads other than shards.
-//! [`crate::actors::peer`] is the receiving side.
+//! [`crate::actors::peer`] is the receiving side, which reports the [`congestion`] of tenants.
 //!
 //! Invariants:
 //!
@@ -12,6 +12,7 @@
 //! - A publisher's messages stay in order.
 //! - A PUBACK waits until each destination node has acknowledged the message or that node's epoch has ended.
 
+pub mod congestion;
 #[cfg(test)]
 pub mod fixture;
 pub mod outgoing;
@@ -26,11 +27,15 @@ use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use self::congestion::{CongestedNodes, Congestion};
 use self::wire::ChunkWriter;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::message::route::Route;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
+use crate::actors::space::traffic::TenantKey;
+use crate::clock;
+use crate::domain::principal::SpaceId;
 use crate::mqtt::qos::QoS;
 use crate::store::{LinkLoad, Links};
 
@@ -93,6 +98,7 @@ pub struct Forwarding {
     /// The nodes that were sent a chunk and have not been removed since. Sending is done under a shared lock: see
     /// [`Self::last_sent`].
     progress: RwLock<HashMap<u64, LinkProgress>>,
+    pub congestion: Arc<Congestion>,
     pub counters: ForwardingCounters,
 }
 
@@ -103,6 +109,7 @@ impl Forwarding {
             links: OnceLock::new(),
             backlog_bytes_max,
             progress: RwLock::default(),
+            congestion: Arc::default(),
             counters: ForwardingCounters::default(),
         }
     }
@@ -151,6 +158,18 @@ impl Forwarding {
         let is_full = |member: &ConnectedMember| member.node_id.is_some_and(|node_id| self.is_full(node_id));
         route.remotes().iter().any(|remote| self.is_full(remote.node_id))
             || route.groups.iter().any(|target| target.group.members.iter().all(is_full))
+    }
+
+    /// Where each congested tenant is congested. Nobody waits for a node that cannot be reached.
+    pub fn congested_tenants(&self) -> HashMap<TenantKey, CongestedNodes> {
+        self.congestion.by_tenant(clock::monotonic(), |node_id| self.load(node_id).is_connected)
+    }
+
+    /// Tells a node all spaces that are congested here.
+    pub fn report_congestion(&self, node_id: u64, spaces: &[SpaceId]) {
+        let mut chunk = ChunkWriter::default();
+        chunk.congestion(spaces);
+        self.send(node_id, chunk.finish());
     }
 
     fn is_full(&self, node_id: u64) -> bool {

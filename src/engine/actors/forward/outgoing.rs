@@ -69,6 +69,11 @@ impl Outgoing {
         Self { shared, first_serial: (u64::from(shard) << SHARD_SHIFT) + 1, nodes: Vec::new() }
     }
 
+    /// The forwarding state of all threads.
+    pub fn shared(&self) -> &Forwarding {
+        &self.shared
+    }
+
     fn node(&mut self, node_id: u64) -> &mut NodeOutgoing {
         let at = self.nodes.iter().position(|node| node.node_id == node_id).unwrap_or_else(|| {
             self.nodes.push(NodeOutgoing::new(node_id, self.first_serial));

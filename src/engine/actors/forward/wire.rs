@@ -15,9 +15,10 @@
 //! | 6 | the QoS 2 deduplication tag of the message that follows | partition (2 bytes), queue, serial, lowest serial (8 bytes each) |
 //! | 7 | a message for one member of a shared subscription | its ID (8 bytes), shard (2), index (4), generation (4), hops, QoS, RETAIN (1 each), lengths of name (2), properties (4) and payload (4), then these three |
 //! | 8 | the preceding topic skips persistent sessions that connected after this Raft index | the index (8 bytes) |
+//! | 9 | the spaces that follow are all that are congested on the sender | nothing |
 //!
 //! Frame 5 is needed only for MQTT 5 and QoS 2, frames 6 and 8 for persistent sessions, and frame 7 for shared
-//! subscriptions. These features are disabled until all nodes can read their frames.
+//! subscriptions. These features are disabled until all nodes can read their frames. Frame 9 needs format 11.
 //!
 //! Topics are length-prefixed, so no character in them acts as a delimiter.
 
@@ -54,6 +55,7 @@ const MESSAGE: u8 = 5;
 const TAG: u8 = 6;
 const ASSIGNED: u8 = 7;
 const LAST_ATTACHED: u8 = 8;
+const CONGESTION: u8 = 9;
 
 const REGISTRY: u8 = 1;
 const BROKER: u8 = 2;
@@ -90,14 +92,7 @@ impl ChunkWriter {
     pub fn topic(&mut self, space: &SpaceId, topic: &str) -> u16 {
         self.start();
         if self.space.as_ref() != Some(space) {
-            let kind = match space {
-                SpaceId::Registry(_) => REGISTRY,
-                SpaceId::Broker(_) => BROKER,
-            };
-            let length = u8::try_from(space.as_str().len()).expect("an id has at most 50 characters");
-            self.bytes.extend_from_slice(&[SPACE, kind, length]);
-            self.bytes.extend_from_slice(space.as_str().as_bytes());
-            self.space = Some(space.clone());
+            self.space(space);
         }
         let length = u16::try_from(topic.len()).expect("a topic has fewer than 65,536 bytes");
         self.bytes.push(TOPIC);
@@ -106,6 +101,25 @@ impl ChunkWriter {
         let number = u16::try_from(self.topics).expect("the caller has asked whether there is room");
         self.topics += 1;
         number
+    }
+
+    #[inline]
+    fn space(&mut self, space: &SpaceId) {
+        let kind = match space {
+            SpaceId::Registry(_) => REGISTRY,
+            SpaceId::Broker(_) => BROKER,
+        };
+        let length = u8::try_from(space.as_str().len()).expect("an id has at most 50 characters");
+        self.bytes.extend_from_slice(&[SPACE, kind, length]);
+        self.bytes.extend_from_slice(space.as_str().as_bytes());
+        self.space = Some(space.clone());
+    }
+
+    /// Writes a report of the congested spaces, which takes the rest of the chunk.
+    pub fn congestion(&mut self, spaces: &[SpaceId]) {
+        self.start();
+        self.bytes.push(CONGESTION);
+        spaces.iter().for_each(|space| self.space(space));
     }
 
     /// Writes the route's topic like [`Self::topic`], followed by its `last_attached` index if it has one.
@@ -259,6 +273,8 @@ pub enum ChunkFrame<'a> {
     },
     /// Messages to the preceding topic skip persistent sessions that connected after this Raft index.
     LastAttached(u64),
+    /// The spaces that follow are all that are congested on the sender.
+    Congestion,
     /// The QoS 2 deduplication tag of the message in the next frame.
     Tag(PublishTag),
     /// A message for one member of a shared subscription. Decode it with [`AssignedFrame::read`].
@@ -372,6 +388,7 @@ impl<'a> ChunkReader<'a> {
                 Ok(ChunkFrame::Tag(PublishTag { publisher, serial: number()?, lowest: number()? }))
             }
             LAST_ATTACHED => Ok(ChunkFrame::LastAttached(u64::from_be_bytes(self.number()?))),
+            CONGESTION => Ok(ChunkFrame::Congestion),
             ASSIGNED => {
                 let all = self.rest;
                 self.assigned(|_, _| {})?;

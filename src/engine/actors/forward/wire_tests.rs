@@ -50,7 +50,10 @@ fn read(chunk: &[u8]) -> Result<Vec<Sent>, ChunkError> {
     let (mut space, mut topics, mut messages) = (None, Vec::new(), Vec::new());
     for frame in ChunkReader::new(chunk)? {
         match frame? {
-            ChunkFrame::Tag(_) | ChunkFrame::LastAttached(_) | ChunkFrame::Assigned(_) => {}
+            ChunkFrame::Tag(_)
+            | ChunkFrame::LastAttached(_)
+            | ChunkFrame::Assigned(_)
+            | ChunkFrame::Congestion => {}
             ChunkFrame::Space(id) => space = Some(id),
             ChunkFrame::Topic(topic) => {
                 topics.push((space.clone().expect("no topic comes before its space"), topic.to_owned()));
@@ -150,7 +153,7 @@ fn malformed_chunks_return_specific_errors() {
         (vec![], ChunkError::Truncated),
         (vec![9], ChunkError::Version(9)),
         (chunk(&[8, 0]), ChunkError::Truncated),
-        (chunk(&[9]), ChunkError::UnknownFrame(9)),
+        (chunk(&[10]), ChunkError::UnknownFrame(10)),
         (chunk(&[6, 0, 0]), ChunkError::Truncated),
         (chunk(&[7; 20]), ChunkError::Truncated),
         (chunk(&[1, 3, 1, b'a']), ChunkError::UnknownSpaceKind(3)),

@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::space::shared_subscriptions::LiveSharedSubscription;
+use crate::actors::space::traffic::TenantKey;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::device_command::MailboxUse;
@@ -29,6 +30,7 @@ pub struct Route {
     /// The topic as the publisher wrote it.
     pub(crate) published_as: Box<str>,
     pub(crate) space: SpaceId,
+    pub(crate) tenant: TenantKey,
     pub(crate) epochs: SpaceEpochs,
     /// The canonical topic that `published_as` resolves to.
     pub topic: CanonicalTopic,
@@ -372,6 +374,7 @@ impl Route {
         Self {
             published_as,
             space,
+            tenant: TenantKey::default(),
             epochs,
             topic,
             retains: false,

@@ -14,10 +14,12 @@ use crate::actors::routing::{fan_out, lookup};
 use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
+use crate::actors::space::traffic::TenantKey;
 use crate::domain::address::{CanonicalTopic, TopicClass};
 use crate::domain::id::DeviceId;
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::principal::SpaceId;
+use crate::domain::queue::QueueId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
 use crate::store::CatalogHandle;
@@ -30,14 +32,44 @@ pub struct ChunkRouter {
     scratch: Vec<u8>,
     /// The bytes and deliveries in each shard's last batch, used as the initial capacity of the next batch.
     sizes: Vec<(usize, usize)>,
+    /// The shared subscription of the last assigned message, and its tenant.
+    last_group: Option<(QueueId, TenantKey)>,
 }
 
 /// The routed contents of a chunk.
+#[derive(Default)]
 pub struct Unpacked {
-    /// The deliveries, indexed by shard number.
+    /// The deliveries before the last change of tenant, in order, each with its shard number.
+    pub earlier: Vec<(usize, ShardBatch)>,
+    /// The deliveries that follow, indexed by shard number.
     pub batches: Vec<ShardBatch>,
+    /// The tenant of `batches`.
+    tenant: TenantKey,
     /// Messages in the chunk.
     pub messages: u64,
+    /// Set if the chunk reports the tenants that are congested on its sender.
+    pub congested: Option<Vec<TenantKey>>,
+}
+
+impl Unpacked {
+    /// The batches for a tenant's next message, indexed by shard number.
+    #[inline]
+    fn batches_of(&mut self, tenant: TenantKey) -> &mut [ShardBatch] {
+        if self.tenant != tenant {
+            self.switch_to(tenant);
+        }
+        &mut self.batches
+    }
+
+    fn switch_to(&mut self, tenant: TenantKey) {
+        self.tenant = tenant;
+        for (shard, batch) in self.batches.iter_mut().enumerate() {
+            if !batch.is_empty() {
+                self.earlier.push((shard, std::mem::take(batch)));
+            }
+            batch.tenant = tenant;
+        }
+    }
 }
 
 impl ChunkRouter {
@@ -56,13 +88,19 @@ impl ChunkRouter {
             deliveries: Vec::with_capacity(deliveries),
             ..ShardBatch::default()
         });
-        let mut unpacked = Unpacked { batches: batches.collect(), messages: 0 };
+        let mut unpacked = Unpacked { batches: batches.collect(), ..Unpacked::default() };
         // The route of each topic of the chunk.
         let mut topics: Vec<Option<Arc<LocalRoute>>> = Vec::new();
         let (mut space, mut is_repeated) = (None, false);
         for frame in ChunkReader::new(chunk)? {
             match frame? {
-                ChunkFrame::Space(id) => space = spaces.find(&id),
+                ChunkFrame::Space(id) => {
+                    space = spaces.find(&id);
+                    if let (Some(congested), Some(space)) = (&mut unpacked.congested, &space) {
+                        congested.push(space.tenant());
+                    }
+                }
+                ChunkFrame::Congestion => unpacked.congested = Some(Vec::new()),
                 ChunkFrame::Topic(topic) => {
                     topics.push(space.as_ref().and_then(|space| route_of(&mut cache, space, topic, catalog)));
                 }
@@ -80,7 +118,7 @@ impl ChunkRouter {
                 ChunkFrame::Message { topic, qos, properties, payload } => {
                     unpacked.messages += 1;
                     if let Some(Some(route)) = topics.get(usize::from(topic)) {
-                        let batches = &mut unpacked.batches;
+                        let batches = unpacked.batches_of(route.tenant);
                         if let TopicClass::Monitoring { device } = route.topic.class() {
                             note_activity(spaces, &route.space, device, payload);
                         }
@@ -107,8 +145,17 @@ impl ChunkRouter {
             let group = spaces.groups.get(assigned.group);
             let mut members = group.iter().flat_map(|group| &group.members);
             let member = members.find(|member| member.slot == slot && member.node_id.is_none());
-            let shard = usize::from(slot.shard) % unpacked.batches.len();
-            unpacked.batches[shard].push_assigned(assigned, member, &mut self.scratch);
+            if let Some(group) = group.as_ref().filter(|it| self.last_group.is_none_or(|(id, _)| id != it.id))
+            {
+                self.last_group = spaces.find(&group.principal.space()).map(|it| (group.id, it.tenant()));
+            }
+            let known = self.last_group.filter(|(id, _)| *id == assigned.group);
+            let batches = unpacked.batches_of(known.map(|(_, tenant)| tenant).unwrap_or_default());
+            batches[usize::from(slot.shard) % batches.len()].push_assigned(
+                assigned,
+                member,
+                &mut self.scratch,
+            );
         });
     }
 }

@@ -1,8 +1,10 @@
 //! Serves other nodes: receives their forwarded messages and requests, and records their acknowledgements.
 //!
-//! [`incoming`] routes each received chunk (batch of messages) to this node's shards.
+//! [`incoming`] routes each received chunk (batch of messages) to this node's shards, and [`reports`] tells other nodes
+//! which tenants must slow down.
 
 mod incoming;
+mod reports;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -14,11 +16,16 @@ use tokio::sync::watch;
 
 use crate::actors::forward::{Forwarding, Ticket};
 use crate::actors::routing::dispatcher::Dispatcher;
+use crate::actors::shard::inbox::{CONGESTED_FRACTION, INBOX_BYTES_MAX};
 use crate::actors::shard::{Control, Shards};
 use crate::store::{BoxFuture, LinkSource, PeerService, node_name};
 use incoming::{ChunkRouter, Unpacked};
+pub use reports::report_congestion;
 
 const LOG_TARGET: &str = "rookery::actors::peer";
+
+/// A batch of this size comes from a tenant that fills the chunks of a link.
+const BULK_BYTES: usize = 16 * 1024;
 
 /// This node's [`PeerService`]. It is created before the store and the [`Dispatcher`], so early chunks wait for
 /// [`Self::serve`].
@@ -93,11 +100,20 @@ impl PeerService for Peers {
             // A node that stops has closed its sessions, so there are no subscribers left.
             let Some(dispatcher) = dispatcher.and_then(|dispatcher| dispatcher.upgrade()) else { return };
             let Some(unpacked) = source.lock().unpack(from, &chunk, &dispatcher) else { return };
-            // Each shard in turn: a shard that is behind holds up this link and no other.
-            for (shard, batch) in shards.iter().zip(unpacked.batches) {
-                if !batch.is_empty() {
-                    shard.push_when_room(batch).await;
+            let congestion = &dispatcher.forwarding.congestion;
+            if let Some(tenants) = unpacked.congested {
+                congestion.note_report(from.node_id, tenants);
+                shards.iter().for_each(|shard| shard.control(Control::LinkChanged));
+            }
+            let latest = unpacked.batches.into_iter().enumerate().filter(|(_, batch)| !batch.is_empty());
+            for (number, mut batch) in unpacked.earlier.into_iter().chain(latest) {
+                let shard = &shards[number];
+                // A link can fill an inbox within one turn of its shard, so the report cannot wait for the next.
+                if batch.bytes() >= BULK_BYTES && shard.untaken_bytes() > INBOX_BYTES_MAX / CONGESTED_FRACTION
+                {
+                    batch.congestion = Some(congestion.begin(batch.tenant));
                 }
+                shard.push_when_room(batch).await;
             }
         })
     }

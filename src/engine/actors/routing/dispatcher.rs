@@ -105,7 +105,7 @@ impl Dispatcher {
             group.end_turn(position);
             let assigned = AssignedMessage { group: group.id, hops: 0, name, message };
             match member.node_id {
-                None => fan_out::deliver_to_local_member(&self.shards, &assigned, member),
+                None => fan_out::deliver_to_local_member(&self.shards, route.tenant, &assigned, member),
                 Some(node_id) => {
                     tickets.extend(self.forwarding.send_assigned(node_id, &assigned, member.slot))
                 }

@@ -13,6 +13,7 @@ use crate::actors::shard::inbox::ShardBatch;
 use crate::actors::shard::{ShardState, Shards};
 use crate::actors::space::shared_subscriptions::ConnectedMember;
 use crate::actors::space::table::Spaces;
+use crate::actors::space::traffic::TenantKey;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
@@ -162,7 +163,7 @@ fn assign_to_member(
 pub(crate) fn deliver_burst(shard: &mut ShardState, shards: &[ShardTargets], burst: Burst<'_>) {
     for targets in shards {
         for (_, list) in &targets.by_qos {
-            if targets.shard == shard.number {
+            if shard.is_direct(targets.shard) {
                 list.iter().for_each(|target| shard.deliver_burst(*target, burst));
             } else {
                 shard.transfer_burst(targets.shard, burst, list);
@@ -205,8 +206,9 @@ fn deliver_plain(
     head: &[u8],
     payload: &SharedPayload,
 ) {
-    if to != shard.number {
-        return shard.transfer_plain(to, head, payload, targets);
+    if !shard.is_direct(to) {
+        let fewer = left_out.filter(|_| to == shard.number).map(|left_out| list_without(targets, left_out));
+        return shard.transfer_plain(to, head, payload, fewer.as_ref().unwrap_or(targets));
     }
     for part in without(targets, left_out) {
         part.iter().for_each(|target| shard.deliver_plain(*target, head, payload));
@@ -220,6 +222,11 @@ fn without(targets: &[LocalSlot], left_out: Option<LocalSlot>) -> [&[LocalSlot];
     index.map_or([targets, &[]], |index| [&targets[..index], &targets[index + 1..]])
 }
 
+#[cold]
+fn list_without(targets: &[LocalSlot], left_out: LocalSlot) -> Arc<[LocalSlot]> {
+    without(targets, Some(left_out)).concat().into()
+}
+
 fn deliver_acknowledged(
     shard: &mut ShardState,
     to: u16,
@@ -227,8 +234,9 @@ fn deliver_acknowledged(
     left_out: Option<LocalSlot>,
     frame: &AcknowledgedFrame,
 ) {
-    if to != shard.number {
-        return shard.transfer_acknowledged(to, frame, targets);
+    if !shard.is_direct(to) {
+        let fewer = left_out.filter(|_| to == shard.number).map(|left_out| list_without(targets, left_out));
+        return shard.transfer_acknowledged(to, frame, fewer.as_ref().unwrap_or(targets));
     }
     for part in without(targets, left_out) {
         part.iter().for_each(|target| shard.deliver_acknowledged(*target, frame));
@@ -256,7 +264,7 @@ pub(crate) fn collect(
                 let fewer: Arc<[LocalSlot]>;
                 let mut list = list;
                 if let Some(left_out) = left_out.map(LocalSlot::from) {
-                    fewer = without(list, Some(left_out)).concat().into();
+                    fewer = list_without(list, left_out);
                     list = &fewer;
                 }
                 if qos == QoS::AtMostOnce {
@@ -276,7 +284,7 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
     if route.names.is_empty() {
         return;
     }
-    let mut batches: Vec<ShardBatch> = shards.iter().map(|_| ShardBatch::default()).collect();
+    let mut batches: Vec<ShardBatch> = shards.iter().map(|_| ShardBatch::new(route.tenant)).collect();
     collect(&route.names, message, &mut batches, &mut Vec::new());
     for (shard, batch) in shards.iter().zip(batches) {
         if !batch.is_empty() {
@@ -294,6 +302,7 @@ pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessag
         if member.node_id.is_none() {
             deliver_to_local_member(
                 shards,
+                route.tenant,
                 &AssignedMessage { group: group.id, hops: 0, name, message },
                 member,
             );
@@ -302,8 +311,13 @@ pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessag
 }
 
 /// Hands a message to a member of a shared subscription on this node, from a thread that is not a shard.
-pub fn deliver_to_local_member(shards: &Shards, assigned: &AssignedMessage<'_>, member: &ConnectedMember) {
-    let mut batch = ShardBatch::default();
+pub fn deliver_to_local_member(
+    shards: &Shards,
+    tenant: TenantKey,
+    assigned: &AssignedMessage<'_>,
+    member: &ConnectedMember,
+) {
+    let mut batch = ShardBatch::new(tenant);
     batch.push_assigned(assigned, Some(member), &mut Vec::new());
     shards[usize::from(member.slot.shard) % shards.len()].push(batch);
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use crate::actors::message::route::{NameTargets, Route};
 use crate::actors::message::route_cache::{Cacheable, RouteCache};
 use crate::actors::space::SpaceEpochs;
+use crate::actors::space::traffic::TenantKey;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
 use crate::mqtt::qos::QoS;
@@ -14,6 +15,7 @@ use crate::mqtt::qos::QoS;
 /// The part of a [`Route`] that leads to this node's connections. The publisher's node serves all other destinations.
 pub struct LocalRoute {
     pub space: SpaceId,
+    pub tenant: TenantKey,
     pub topic: CanonicalTopic,
     /// As in [`Route`].
     pub last_attached: u64,
@@ -24,8 +26,16 @@ pub struct LocalRoute {
 }
 
 impl From<Route> for LocalRoute {
-    fn from(Route { space, topic, last_attached, epochs, names, queued, .. }: Route) -> Self {
-        Self { space, topic, last_attached, epochs, names, without_queues: queued.map(|it| it.direct.names) }
+    fn from(Route { space, tenant, topic, last_attached, epochs, names, queued, .. }: Route) -> Self {
+        Self {
+            space,
+            tenant,
+            topic,
+            last_attached,
+            epochs,
+            names,
+            without_queues: queued.map(|it| it.direct.names),
+        }
     }
 }
 

@@ -396,6 +396,7 @@ fn to_connections(
     Route {
         published_as,
         space: space.id.clone(),
+        tenant: space.tenant(),
         epochs,
         is_logged: topic.is_permanent(),
         topic,

@@ -2,6 +2,7 @@
 
 use super::buffer::BufferPool;
 use super::holders::{Holder, MemoryVerdict, ShardCensus};
+use super::inbox::INBOX_BYTES_MAX;
 use super::link::{LargePacket, Link};
 use super::outbox::Outbox;
 use super::pause::PauseReason;
@@ -187,9 +188,7 @@ impl ShardState {
             outbox.is_listed
         });
         self.holders = holders;
-        let own_batches = self.outgoing.iter().chain(self.arrears.iter().flat_map(|it| &it.batches));
-        let undelivered: usize = own_batches.map(|batch| batch.fan_out_bytes()).sum();
-        census.promised_bytes += (undelivered + self.handle().fan_out_bytes()) as u64;
+        census.promised_bytes += self.paid_bytes() as u64;
         census.waiters = self.credit.waiters.counts();
         self.handle().buffered_bytes.set(census.outbox_bytes);
         census
@@ -203,6 +202,7 @@ impl ShardState {
         self.credit.spare_bytes = verdict.spare_credit_bytes;
         self.credit.prefetch_bytes_max = verdict.prefetch_bytes_max;
         self.cap_backlogs(verdict.are_outboxes_full, verdict.is_scarce);
+        self.arrears.bytes_max = verdict.arrears_bytes_max.min(INBOX_BYTES_MAX);
         self.fit_receive_buffers();
         if verdict.is_scarce {
             self.pool = BufferPool::default();

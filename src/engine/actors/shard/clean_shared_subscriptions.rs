@@ -141,7 +141,7 @@ impl CleanSharedSubscriptions<'_> {
             return 1;
         }
         let mut scratch = std::mem::take(&mut self.shard.scratch);
-        if member.slot.shard != self.shard.number {
+        if !self.shard.is_direct(member.slot.shard) {
             self.shard.batch_for(member.slot.shard).push_assigned(&assigned, Some(member), &mut scratch);
         } else {
             match encode_for_member(&mut scratch, &assigned, member) {
@@ -197,6 +197,7 @@ impl CleanSharedSubscriptions<'_> {
 
     /// Passes the unacknowledged messages of a closed connection on to other members.
     pub(super) fn pass_on_all(mut self, target: LocalSlot, ended: &Outbox) {
+        self.shard.send_as(ended.tenant());
         let held = ended.held.iter().flat_map(|held| held.iter()).filter_map(HeldMessage::acknowledged);
         let unacknowledged = ended.acknowledgements.iter().flat_map(|state| state.window.frames());
         let tick = self.shard.wheel.now();

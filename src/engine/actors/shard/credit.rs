@@ -55,6 +55,7 @@ impl ShardState {
     }
 
     /// Whether the node's credit is exhausted, as opposed to this turn's.
+    #[inline]
     pub fn is_short_of_memory(&self) -> bool {
         self.credit.borrowed <= 0 && self.handle().budget.credit() == 0
     }
@@ -170,11 +171,6 @@ impl ShardState {
         self.credit.withheld_since_tick = is_credit_withheld.then_some(since_tick);
         self.credit.borrowed = 0;
         self.credit.turn_bytes_max = self.handle().budget.credit().clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
-    }
-
-    /// Whether the turn has spent so much that its output should be written first.
-    pub(super) fn is_turn_spent(&self) -> bool {
-        self.credit.turn_bytes >= self.credit.turn_bytes_max
     }
 
     /// Ends a turn whose output is written. Returns whether another turn must follow, for work that has got credit.

@@ -13,7 +13,7 @@ use rookery_background::task;
 use tokio::task::JoinHandle;
 
 use super::buffer::OutputBuffer;
-use super::inbox::{Control, InboxContents};
+use super::inbox::Control;
 use super::link::Link;
 use super::pause::PauseReason;
 use super::state::ShardState;
@@ -58,7 +58,7 @@ fn tick(state: &Rc<RefCell<ShardState>>) {
     shard.tick_receive_buffers();
     shard.tick_queueing();
     shard.persistent_shared_subscriptions().tick();
-    shard.nodes.refresh();
+    shard.refresh_nodes();
     shard.publish_gauges();
     shard.handle().counters.heartbeat_s.set(crate::clock::uptime_s());
 }
@@ -102,54 +102,38 @@ impl Future for Flusher {
     }
 }
 
-/// Drains the shard's inbox: delivers the messages and applies the controls that other threads have sent.
-///
-/// A connection whose session starts calls this: its publishes go directly to subscribers on this shard, and must not
-/// overtake the previous session's last will, which may be in the inbox. So the drain always finishes, and writes to
-/// the sockets whenever it has spent a turn's credit.
-pub fn drain_inbox(shard: &mut ShardState) {
-    finish_arrears(shard);
-    let received = take_inbox(shard);
-    deliver_received(shard, received);
-    finish_arrears(shard);
-}
-
-fn finish_arrears(shard: &mut ShardState) {
-    while let Some(arrears) = shard.arrears.take() {
-        write_early(shard);
-        deliver_received(shard, *arrears);
-    }
-}
-
-#[inline(always)]
-fn take_inbox(shard: &ShardState) -> InboxContents {
-    let received = shard.handle().take();
-    shard.notify_refused(&received.refused_shards);
-    received
-}
-
-/// Delivers messages for at most a turn's credit, and then applies the controls. The rest becomes the shard's arrears.
+/// Delivers a turn's share of the messages, and applies the controls. Returns whether another turn must follow.
 // Inlined, because a call costs 2 to 6 % of the instructions of a message.
 #[inline(always)]
-fn deliver_received(shard: &mut ShardState, mut received: InboxContents) {
-    let mut bytes_left = shard.credit.turn_bytes_max;
-    if !received.batches.iter_mut().all(|batch| shard.deliver_batch(batch, &mut bytes_left)) {
-        return keep_arrears(shard, received);
+fn work_off_inbox(shard: &mut ShardState) -> bool {
+    // A connection sends directly again only when its earlier messages are delivered, so they do not wait a turn.
+    if !shard.outgoing[usize::from(shard.number)].is_empty() {
+        hand_over_early(shard);
+    }
+    let received = shard.handle().take();
+    shard.notify_refused(&received.refused_shards);
+    shard.note_acknowledged(&received.settled);
+    let turn_bytes = shard.receive(received.batches);
+    if !shard.arrears.is_empty() {
+        return work_off_arrears(shard, received.controls, turn_bytes);
     }
     for control in received.controls {
         apply_guarded(shard, control);
     }
-    shard.note_acknowledged(&received.settled);
+    false
 }
 
 #[cold]
-fn keep_arrears(shard: &mut ShardState, mut rest: InboxContents) {
-    rest.batches.retain(|batch| batch.delivered < batch.deliveries.len());
-    let urgent: Vec<_> = rest.controls.extract_if(.., |control| control.is_urgent()).collect();
-    shard.arrears = Some(Box::new(rest));
-    for control in urgent.into_iter().chain(shard.handle().take_urgent()) {
-        apply_guarded(shard, control);
+fn work_off_arrears(shard: &mut ShardState, controls: Vec<Control>, turn_bytes: usize) -> bool {
+    for control in controls {
+        if let Some(control) = shard.queue_behind_arrears(control) {
+            apply_guarded(shard, control);
+        }
     }
+    let mut due = Vec::new();
+    let has_work = shard.deliver_arrears(turn_bytes, &mut due);
+    due.into_iter().for_each(|control| apply_guarded(shard, control));
+    has_work
 }
 
 /// A panic in one control must not lose the others: some of them keep the whole cluster waiting until they are done.
@@ -162,9 +146,7 @@ fn apply_guarded(shard: &mut ShardState, control: Control) {
 
 /// Returns whether work is left for another turn.
 pub(super) fn turn(shard: &mut ShardState) -> bool {
-    let had_arrears = shard.arrears.is_some();
-    let received = shard.arrears.take().map_or_else(|| take_inbox(shard), |arrears| *arrears);
-    deliver_received(shard, received);
+    let has_arrears = work_off_inbox(shard);
     let was_congested = shard.congested();
     shard.hand_over();
     shard.ship();
@@ -177,16 +159,7 @@ pub(super) fn turn(shard: &mut ShardState) -> bool {
         shard.resume_handovers();
     }
     write_dirty(shard);
-    // The inbox's wake-ups had no effect while the shard had arrears.
-    shard.end_turn() || had_arrears || shard.arrears.is_some()
-}
-
-/// Writes in the middle of a turn that has spent its credit, but cannot stop.
-#[cold]
-fn write_early(shard: &mut ShardState) {
-    hand_over_early(shard);
-    write_dirty(shard);
-    shard.credit.turn_bytes = 0;
+    shard.end_turn() || has_arrears
 }
 
 /// Sends the batches for other shards before the end of the turn.
@@ -196,19 +169,6 @@ pub fn hand_over_early(shard: &mut ShardState) {
         shard.hand_over();
     }
     shard.wake_flusher();
-}
-
-/// Whether a closing connection, which cannot wait for the next turn, may start work that needs credit. Does the
-/// flusher's job in between, so that the output is written and measurements keep renewing the budget.
-#[cold]
-pub fn may_spend_at_close(shard: &mut ShardState) -> bool {
-    if shard.is_turn_spent() {
-        write_early(shard);
-    }
-    for control in shard.handle().take_urgent() {
-        apply_guarded(shard, control);
-    }
-    shard.handle().budget.may_overdraw()
 }
 
 #[inline(always)]
@@ -293,6 +253,14 @@ fn apply(shard: &mut ShardState, control: Control) {
                 link.resume(reason);
             }
         }
+        Control::Marker(target, reached) => {
+            if let (Ok(()), Some(link)) =
+                (reached.send(()), shard.get(target).and_then(|it| it.link.as_ref()))
+            {
+                link.note_room();
+            }
+        }
+        Control::ArrearsCredit(tenant, _promise) => shard.arrears.grant(tenant),
         Control::Inspect(target, reply) => {
             let tick = shard.tick();
             if let Some(outbox) = shard.get(target) {
@@ -329,7 +297,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.largest_backlogs(count));
         }
-        Control::LinkChanged => shard.nodes.refresh(),
+        Control::LinkChanged => shard.refresh_nodes(),
         // These controls only wake the flusher, which then checks what can resume.
         Control::Uncongested | Control::Continue => {}
     }

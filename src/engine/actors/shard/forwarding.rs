@@ -1,5 +1,5 @@
 //! Forwards a shard's messages to other nodes. Messages are buffered and sent at the end of each turn of the event
-//! loop. A congested link pauses its publishers.
+//! loop. A congested link pauses its publishers, and so does a congested tenant.
 
 use std::mem;
 
@@ -9,6 +9,7 @@ use crate::actors::address::slot::{LocalSlot, OutboxSlot, PendingSlot};
 use crate::actors::forward::Ticket;
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::Route;
+use crate::actors::space::traffic::TenantKey;
 use crate::mqtt::qos::QoS;
 
 impl ShardState {
@@ -44,6 +45,35 @@ impl ShardState {
         self.nodes.pause(node_id, LocalSlot::from(slot));
         // The congestion may already have cleared.
         self.wake_flusher();
+    }
+
+    /// Whether any node has too many undelivered messages of the tenant.
+    #[inline]
+    pub fn is_tenant_congested(&self, tenant: TenantKey) -> bool {
+        self.paused_tenants.contains(tenant)
+    }
+
+    /// Whether a congested tenant's publisher may send `bytes` along `route`. If not, it must pause for
+    /// [`PauseReason::Memory`]. A stored message passes through the inbox even on its publisher's shard.
+    #[cold]
+    pub fn admit_to_congested(
+        &mut self,
+        slot: OutboxSlot,
+        route: &Route,
+        is_stored: bool,
+        bytes: usize,
+    ) -> bool {
+        let direct_shard = (!is_stored && self.is_direct(self.number)).then_some(self.number);
+        let is_admitted = self.paused_tenants.admit(slot.into(), (route, direct_shard), bytes);
+        self.handle().counters.memory_waits.add(u64::from(!is_admitted));
+        is_admitted
+    }
+
+    /// Reads the load of the links and the congested tenants, and resumes the publishers of the other tenants.
+    pub(super) fn refresh_nodes(&mut self) {
+        self.nodes.refresh();
+        let resumed = self.paused_tenants.update(self.nodes.shared().congested_tenants());
+        self.resume_each(resumed, PauseReason::Memory);
     }
 
     /// Records what other nodes have acknowledged.

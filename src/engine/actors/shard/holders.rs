@@ -67,7 +67,7 @@ pub struct ShardCensus {
     pub draining_bytes: HashMap<TenantKey, u64>,
     /// How many pieces of each tenant's work wait for credit.
     pub waiters: HashMap<TenantKey, u64>,
-    /// What the messages in the inbox will cost when they reach their subscribers, and the rest of admitted packets.
+    /// What publishers have spent on messages that are still in the inbox, and the rest of admitted packets.
     pub promised_bytes: u64,
     /// The connections that could be shed.
     pub holdings: Vec<(LocalSlot, TenantKey, ConnectionMemory)>,
@@ -98,6 +98,8 @@ pub struct MemoryVerdict {
     /// This shard's part of the credit for all but the `heavy_tenants`.
     pub spare_credit_bytes: u64,
     pub heavy_tenants: Arc<HashSet<TenantKey>>,
+    /// How much memory each shard's arrears may take while they wait for credit.
+    pub arrears_bytes_max: usize,
     /// Whether to free the pooled buffers.
     pub is_scarce: bool,
     /// See [`crate::domain::shedding::lagging_tenants`].

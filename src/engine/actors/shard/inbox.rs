@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use futures::task::AtomicWaker;
@@ -22,9 +22,11 @@ use crate::actors::client_trace::ClientTrace;
 use crate::actors::client_trace::event::TracedClient;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::Ticket;
+use crate::actors::forward::congestion::CongestionGuard;
 use crate::actors::message::AssignedMessage;
 use crate::actors::message::route_cache::RouteLimits;
 use crate::actors::space::shared_subscriptions::ConnectedMember;
+use crate::actors::space::traffic::TenantKey;
 use crate::budget::{MemoryBudget, MemoryPromise};
 use crate::domain::catalog::{Catalog, RevocationTable, WillFate};
 use crate::domain::device_command::Handover;
@@ -36,9 +38,11 @@ use crate::mqtt::reason::Reason;
 use crate::observe::histogram::Histogram;
 use crate::store::EffectGuard;
 
-/// Maximum number of bytes in an inbox. A shard whose batch is refused keeps it, and stops reading its sockets until
-/// the other one has caught up.
+/// An inbox refuses batches while it and the shard's arrears have this many bytes. A shard whose batch is refused keeps
+/// it, and stops reading its sockets until the other one has caught up.
 pub const INBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Tenants are congested at this fraction of an inbox's limit. The rest is for the messages that are under way.
+pub const CONGESTED_FRACTION: usize = 4;
 
 /// A message, or a burst of them, for some connections of the receiving shard.
 #[derive(Debug)]
@@ -77,23 +81,31 @@ pub enum Delivery {
 }
 
 impl Delivery {
-    /// The credit that the copies for all subscribers need.
+    /// The credit for the copies of all subscribers. A shared payload counts too, unless its publisher has paid for it.
     #[inline]
-    pub(super) fn fan_out_bytes(&self) -> usize {
-        let (copied_bytes, subscribers) = match self {
-            Self::Plain { start, end, targets, .. } => (end - start, targets.len()),
-            Self::Burst { position, targets, .. } => (position.len(), targets.len()),
-            Self::Acknowledged { frame, targets } => (frame.head.len(), targets.len()),
-            Self::Assigned(frame, _) => (frame.head.len(), 1),
-            Self::AssignedPlain(plain) => (plain.copied_bytes(), 1),
+    pub(super) fn cost_bytes(&self, is_paid: bool) -> usize {
+        let length = |payload: &SharedPayload| payload.as_ref().map_or(0, |payload| payload.len());
+        let (copied_bytes, shared_bytes, subscribers) = match self {
+            Self::Plain { start, end, payload, targets } => (end - start, length(payload), targets.len()),
+            Self::Burst { position, targets, .. } => (position.len(), 0, targets.len()),
+            Self::Acknowledged { frame, targets } => {
+                (frame.head.len(), length(&frame.payload), targets.len())
+            }
+            Self::Assigned(frame, _) => (frame.head.len(), length(&frame.payload), 1),
+            Self::AssignedPlain(plain) => (plain.copied_bytes(), plain.shared_bytes(), 1),
         };
-        subscribers * (copied_bytes + DELIVERY_BYTES)
+        subscribers * (copied_bytes + DELIVERY_BYTES) + if is_paid { 0 } else { shared_bytes }
     }
 }
 
-/// Messages for one shard, collected by another thread during one turn of its loop.
+/// One tenant's messages for one shard.
 #[derive(Debug, Default)]
 pub struct ShardBatch {
+    pub tenant: TenantKey,
+    /// Whether a publisher on this node has waited for the credit, so that the messages need not wait again.
+    pub is_paid: bool,
+    /// Pauses the tenant's publishers until the shard has weighed this batch.
+    pub congestion: Option<CongestionGuard>,
     /// The QoS 0 packets, one after the other.
     pub arena: Vec<u8>,
     /// What to deliver, in order.
@@ -107,14 +119,23 @@ pub struct ShardBatch {
 }
 
 impl ShardBatch {
+    /// An empty batch that nobody has paid for.
+    pub fn new(tenant: TenantKey) -> Self {
+        Self { tenant, ..Self::default() }
+    }
+
     /// Bytes of the batch, for the limit.
     pub fn bytes(&self) -> usize {
         self.arena.len() + self.shared_bytes
     }
 
     /// The credit that the remaining deliveries need.
-    pub(super) fn fan_out_bytes(&self) -> usize {
-        self.deliveries[self.delivered..].iter().map(Delivery::fan_out_bytes).sum()
+    pub(super) fn cost_bytes(&self) -> usize {
+        self.cost_bytes_of(self.delivered..self.deliveries.len())
+    }
+
+    pub(super) fn cost_bytes_of(&self, positions: Range<usize>) -> usize {
+        self.deliveries[positions].iter().map(|delivery| delivery.cost_bytes(self.is_paid)).sum()
     }
 
     /// Whether there is nothing to deliver.
@@ -255,6 +276,10 @@ pub enum Control {
     ReportProgress,
     /// Resume a paused connection.
     Resume(LocalSlot, PauseReason),
+    /// Answers when a connection has got its earlier messages, and wakes its backlog.
+    Marker(LocalSlot, oneshot::Sender<()>),
+    /// There is credit for a tenant's arrears.
+    ArrearsCredit(TenantKey, MemoryPromise),
     /// Requests a connection's backlog. There is no response if the connection has closed.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.
@@ -279,14 +304,20 @@ pub enum Control {
     Uncongested,
     /// Work is left for another turn.
     Continue,
-    /// The load of a link to another node has changed: check again.
+    /// The load of a link or the congested tenants have changed: check again.
     LinkChanged,
 }
 
 impl Control {
-    /// Whether the control must not wait for the messages before it, because it decides how fast they are delivered.
-    pub(super) fn is_urgent(&self) -> bool {
-        matches!(self, Self::Census(_) | Self::Memory(_) | Self::ReleasePages(_) | Self::NextRound)
+    /// The connection whose earlier messages this control must not overtake. Other controls never wait for messages.
+    pub(super) fn follows_messages_of(&self) -> Option<LocalSlot> {
+        match self {
+            Self::Fed(target, _) | Self::Marker(target, _) | Self::Resume(target, PauseReason::Inbox) => {
+                Some(*target)
+            }
+            Self::Command(handover) => Some(OutboxSlot::from(handover.carrier.connection).into()),
+            _ => None,
+        }
     }
 }
 
@@ -362,6 +393,8 @@ pub struct InboxContents {
 #[derive(Debug, Default)]
 pub struct ShardHandle {
     pending: Mutex<Inbox>,
+    /// The memory of the shard's arrears at the end of its last turn.
+    arrears_bytes: AtomicUsize,
     waker: AtomicWaker,
     /// Wakes senders that are not shards when there is room again.
     room: Notify,
@@ -385,45 +418,57 @@ impl ShardHandle {
         Self { budget: Arc::clone(budget), ..Self::default() }
     }
 
-    /// Hands over a batch from shard `from`, or gives it back if the inbox is full; `from` is then notified by
-    /// [`Control::Uncongested`] when to try again.
-    ///
-    /// # Errors
-    /// The batch itself, if the inbox is full.
-    pub fn offer(&self, batch: ShardBatch, from: u16) -> Result<(), ShardBatch> {
-        self.try_push(batch, |pending| {
-            if !pending.refused_shards.contains(&from) {
-                pending.refused_shards.push(from);
+    /// Takes the `batches` of shard `from`, unless the inbox is full. `from` is then notified by
+    /// [`Control::Uncongested`] when to try again. Returns whether the batches were taken.
+    pub fn offer(&self, batches: &mut Vec<ShardBatch>, from: u16) -> bool {
+        {
+            let mut pending = self.pending.lock();
+            if self.is_full(&pending) {
+                if !pending.refused_shards.contains(&from) {
+                    pending.refused_shards.push(from);
+                }
+                return false;
             }
-        })
+            pending.bytes += batches.iter().map(ShardBatch::bytes).sum::<usize>();
+            pending.batches.append(batches);
+        }
+        self.waker.wake();
+        true
     }
 
     /// Hands over a batch as soon as the inbox has room for it: for threads that are not shards and can wait.
-    pub async fn push_when_room(&self, mut batch: ShardBatch) {
+    pub async fn push_when_room(&self, batch: ShardBatch) {
         loop {
             let mut room = pin!(self.room.notified());
-            // A wake-up between here and the `await` below is not lost.
-            room.as_mut().enable();
-            match self.try_push(batch, |pending| pending.is_awaited = true) {
-                Ok(()) => return,
-                Err(back) => batch = back,
+            {
+                let mut pending = self.pending.lock();
+                if !self.is_full(&pending) {
+                    pending.bytes += batch.bytes();
+                    pending.batches.push(batch);
+                    break;
+                }
+                pending.is_awaited = true;
+                // A wake-up between here and the `await` below is not lost.
+                room.as_mut().enable();
             }
             room.await;
         }
+        self.waker.wake();
     }
 
-    fn try_push(&self, batch: ShardBatch, refused: impl FnOnce(&mut Inbox)) -> Result<(), ShardBatch> {
-        {
-            let mut pending = self.pending.lock();
-            if pending.bytes > 0 && pending.bytes + batch.bytes() > INBOX_BYTES_MAX {
-                refused(&mut pending);
-                return Err(batch);
-            }
-            pending.bytes += batch.bytes();
-            pending.batches.push(batch);
-        }
-        self.waker.wake();
-        Ok(())
+    #[inline]
+    fn is_full(&self, pending: &Inbox) -> bool {
+        pending.bytes + self.arrears_bytes.load(Ordering::Relaxed) >= INBOX_BYTES_MAX
+    }
+
+    /// The bytes of the batches that have arrived since the shard's last turn began.
+    pub fn untaken_bytes(&self) -> usize {
+        self.pending.lock().bytes
+    }
+
+    /// Senders that wait for room learn of it with the next [`Self::take`].
+    pub(super) fn set_arrears_bytes(&self, bytes: usize) {
+        self.arrears_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Adds a batch even if the inbox is full. For threads other than shards that limit their own rate.
@@ -468,14 +513,13 @@ impl ShardHandle {
         self.waker.register(waker);
     }
 
-    /// The credit that the messages in the inbox need.
-    pub(super) fn fan_out_bytes(&self) -> usize {
-        self.pending.lock().batches.iter().map(ShardBatch::fan_out_bytes).sum()
+    /// The credit that publishers have spent on the messages in the inbox.
+    pub(super) fn paid_bytes(&self) -> usize {
+        self.pending.lock().batches.iter().filter(|batch| batch.is_paid).map(ShardBatch::cost_bytes).sum()
     }
 
-    /// Takes only the [urgent](Control::is_urgent) controls.
-    pub(super) fn take_urgent(&self) -> Vec<Control> {
-        self.pending.lock().controls.extract_if(.., |control| control.is_urgent()).collect()
+    pub(super) fn has_batch_of(&self, tenant: TenantKey) -> bool {
+        self.pending.lock().batches.iter().any(|batch| batch.tenant == tenant)
     }
 
     /// Drains the inbox.
@@ -499,51 +543,5 @@ impl ShardHandle {
 pub type Shards = Arc<[Arc<ShardHandle>]>;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn batch(bytes: usize) -> ShardBatch {
-        ShardBatch { arena: vec![0; bytes], ..ShardBatch::default() }
-    }
-
-    #[test]
-    fn a_full_inbox_returns_the_batch_and_records_its_sender() {
-        let shard = ShardHandle::default();
-        assert!(shard.offer(batch(INBOX_BYTES_MAX), 3).is_ok());
-        assert!(shard.offer(batch(1), 4).is_err());
-        assert!(shard.offer(batch(1), 4).is_err());
-        let received = shard.take();
-        assert_eq!((received.batches.len(), received.refused_shards), (1, vec![4]));
-        assert!(shard.offer(batch(1), 4).is_ok());
-    }
-
-    #[tokio::test]
-    async fn push_when_room_waits_until_the_inbox_is_drained() {
-        let shard = ShardHandle::default();
-        shard.push_when_room(batch(INBOX_BYTES_MAX)).await;
-        let mut second = std::pin::pin!(shard.push_when_room(batch(1)));
-        assert!(futures::poll!(second.as_mut()).is_pending());
-        assert!(futures::poll!(second.as_mut()).is_pending());
-        assert_eq!(shard.take().batches.len(), 1);
-        assert!(futures::poll!(second).is_ready());
-        assert_eq!(shard.take().batches.len(), 1);
-    }
-
-    #[test]
-    fn acknowledgements_are_merged_per_node_and_ignored_unless_awaited() {
-        let shard = ShardHandle::default();
-        let ticket = |node_id, sequence| Ticket { node_id, sequence };
-        shard.settle(ticket(2, 1));
-        assert_eq!(shard.take().settled, []);
-        shard.wait_for_nodes(true);
-        for told in [ticket(2, 5), ticket(3, 1), ticket(2, 7), ticket(2, 6)] {
-            shard.settle(told);
-        }
-        assert_eq!(shard.take().settled, [ticket(2, 7), ticket(3, 1)]);
-    }
-
-    #[test]
-    fn an_empty_inbox_takes_a_batch_of_any_size() {
-        assert!(ShardHandle::default().offer(batch(INBOX_BYTES_MAX + 1), 0).is_ok());
-    }
-}
+#[path = "inbox_tests.rs"]
+mod tests;

@@ -9,13 +9,12 @@ use tokio::io::AsyncReadExt as _;
 
 use super::census::{BACKLOG_TICKS_MAX, PACKET_TICKS_MAX, SETTLING_TICKS};
 use super::delivery::Room;
-use super::flusher::{drain_inbox, may_spend_at_close, turn};
+use super::flusher::turn;
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
-use super::inbox::ShardBatch;
 use super::link::{BacklogState, LargePacket, Link};
 use super::pause::PauseReason;
 use super::waiters::{ConnectionWork, CreditQueue, CreditWaiter};
-use super::{Control, OutboxLimits, ShardState, shards};
+use super::{OutboxLimits, ShardState, shards};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
@@ -137,7 +136,7 @@ impl SmallNode {
         clients.iter().for_each(|(target, _)| self.shard.deliver_acknowledged(*target, &frame));
     }
 
-    fn sent_messages(&self) -> u64 {
+    pub fn sent_messages(&self) -> u64 {
         self.shard.handle().counters.messages_sent.get()
     }
 }
@@ -262,21 +261,6 @@ async fn a_slow_subscriber_is_shed_only_if_its_backlog_does_not_shrink_without_c
     }
     let closed = subscribers.iter().map(|(_, link)| link.take_close()).collect::<Vec<_>>();
     assert_eq!(closed, [Some(CloseReason::SlowSubscriber(BacklogLimit::Memory)), None]);
-}
-
-/// A takeover dropped the end of a burst on a node with free memory, because no measurement could renew the credit.
-#[tokio::test]
-async fn a_closing_connection_overdraws_and_answers_the_census() {
-    let mut node = SmallNode::new();
-    node.measure(35).await;
-    node.shard.charge(39_000_000);
-    assert!(node.shard.is_short_of_memory() && may_spend_at_close(&mut node.shard));
-    node.shard.charge(1_000_000);
-    let shards = node.shard.shards().clone();
-    let mut census = Box::pin(NodeCensus::take(&shards));
-    assert!((&mut census).now_or_never().is_none());
-    assert!(!may_spend_at_close(&mut node.shard));
-    assert!(census.now_or_never().is_some());
 }
 
 /// A large machine ran one password check, listing and expression at a time, although gigabytes were free.
@@ -405,23 +389,4 @@ async fn above_the_total_limit_only_a_client_without_a_backlog_gets_a_large_mess
     let closed = clients.iter().map(|(_, link)| link.take_close()).collect::<Vec<_>>();
     assert_eq!(closed, [Some(CloseReason::SlowSubscriber(BacklogLimit::OutboxesBytes)), None]);
     assert_eq!(node.sent_messages(), 2);
-}
-
-/// A burst from another thread or node was copied for all subscribers before anything was written.
-#[tokio::test]
-async fn the_inbox_is_delivered_in_turns_and_its_controls_follow() {
-    let mut node = SmallNode::new();
-    let clients = node.clients(1000);
-    node.measure(80).await;
-    let (mut batch, targets) = (ShardBatch::default(), clients.iter().map(|(target, _)| *target).collect());
-    (0..20).for_each(|_| batch.push_plain(&[0x30; 1000], &None, &targets));
-    node.shard.handle().push(batch);
-    node.shard.handle().control(Control::Close(clients[0].0, CloseReason::Kicked));
-    assert!(node.turn());
-    assert_eq!(node.sent_messages(), 2000);
-    node.measure(80).await;
-    assert_eq!(node.shard.handle().budget.credit(), 0, "publishers wait for the rest");
-    assert!(node.sent_messages() < 20_000 && !clients[0].1.is_closing());
-    drain_inbox(&mut node.shard);
-    assert!(node.sent_messages() == 20_000 && clients[0].1.is_closing());
 }

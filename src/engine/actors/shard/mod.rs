@@ -10,7 +10,8 @@
 //!   link that does not read has a reason for its [`pause`].
 //! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`holding`] delays live messages ([`held`]) for new
 //!   subscriptions, and [`acknowledgement`] tracks QoS 1 and 2.
-//! - [`transfer`] and [`inbox`] reach other shards, and [`forwarding`] reaches other nodes.
+//! - [`transfer`] reaches the [`inbox`] of another shard. [`intake`] delivers what arrives, or keeps it as [`arrears`].
+//! - [`forwarding`] reaches other nodes, and holds back the publishers of [`paused_tenants`].
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
 //!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_shared_subscriptions`] and
@@ -33,6 +34,7 @@
 //! no lock.
 
 mod acknowledgement;
+mod arrears;
 mod backlog;
 mod batches;
 pub mod buffer;
@@ -52,12 +54,14 @@ pub mod held;
 pub mod holders;
 mod holding;
 pub mod inbox;
+mod intake;
 pub mod link;
 pub mod meter;
 mod numbering;
 pub mod outbox;
 mod pacing;
 pub mod pause;
+mod paused_tenants;
 mod persistent_shared_subscriptions;
 mod plain_assignment;
 mod publish_pace;
@@ -125,6 +129,8 @@ pub fn shards(count: u16) -> Shards {
     (0..count).map(|_| Arc::new(ShardHandle::new(&budget))).collect()
 }
 
+#[cfg(test)]
+mod arrears_tests;
 #[cfg(test)]
 mod fairness_tests;
 #[cfg(test)]

@@ -11,6 +11,8 @@ pub enum PauseReason {
     Connect,
     /// A SUBSCRIBE or UNSUBSCRIBE is being committed. Ends with the space actor's reply.
     Subscriptions,
+    /// A SUBSCRIBE follows messages for the connection that are still in the inbox. Ends when they are delivered.
+    Inbox,
     /// A response waits for the start of the backlog. Ends when the first page is sent, or the probe is answered.
     Backlog,
     /// A QoS 2 message needs a serial. Ends when the session's serials are loaded, or more are committed.
@@ -28,7 +30,8 @@ pub enum PauseReason {
     StoreWindow,
     /// A client that has left has an unhandled message for the same topic. Ends when its remainder is proposed.
     Remainder,
-    /// The message has many subscribers, and the shard has no credit. Ends when the shard grants some.
+    /// The message's subscribers have no room: the shard has no credit, or the tenant is congested on their node. Ends
+    /// when the shard grants credit, or with the congestion.
     Memory,
     /// A partition is congested. Ends when a batch of this shard is applied, or at the tick.
     Partition,
@@ -41,11 +44,11 @@ pub enum PauseReason {
 impl PauseReason {
     /// Whether the packet that waits is a PUBLISH.
     pub const fn is_at_publish(self) -> bool {
-        !matches!(self, Self::Connect | Self::Subscriptions | Self::Backlog)
+        !matches!(self, Self::Connect | Self::Subscriptions | Self::Inbox | Self::Backlog)
     }
 
     /// Whether the connection is read ahead meanwhile.
     pub const fn reads_ahead(self) -> bool {
-        matches!(self, Self::StoreWindow | Self::Remainder | Self::Memory)
+        matches!(self, Self::StoreWindow | Self::Remainder | Self::Memory | Self::Inbox)
     }
 }

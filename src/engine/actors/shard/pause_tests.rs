@@ -12,6 +12,7 @@ use super::{ShardState, shards};
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
+use crate::actors::message::LargePayload;
 use crate::actors::shard::pause::PauseReason;
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::{QueueAddress, QueueId};
@@ -46,7 +47,7 @@ fn a_retained_message_resumes_when_another_shard_has_caught_up() {
         [0, 1].map(|it| ShardState::new(it, all.clone(), LIMITS, links.forwarding(1024)));
     let link = Rc::new(Link::new(Box::new(tokio::io::duplex(64).0)));
     let slot = shard.insert(Rc::clone(&link));
-    let payload = Some(vec![0; INBOX_BYTES_MAX].into());
+    let payload = Some(LargePayload::new(&vec![0; INBOX_BYTES_MAX]));
     for _ in 0..2 {
         shard.transfer_plain(1, b"head", &payload, &Arc::from([]));
         turn(&mut shard);

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::arrears::Arrears;
 use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
 use super::holders::{Holder, ReceiveBuffers};
-use super::inbox::{InboxContents, ShardBatch, ShardHandle, Shards};
+use super::inbox::{ShardBatch, ShardHandle, Shards};
 use super::link::Link;
 use super::outbox::Outbox;
 use super::pause::PauseReason;
+use super::paused_tenants::PausedTenants;
 use super::sample::Sampler;
 use super::sent_wills::Wills;
 use super::waiters::ShardCredit;
@@ -20,6 +22,7 @@ use crate::actors::forward::Forwarding;
 use crate::actors::forward::outgoing::Outgoing;
 use crate::actors::message::publisher_route::PublisherRoute;
 use crate::actors::message::route_cache::RouteCache;
+use crate::actors::space::traffic::TenantKey;
 use crate::clock;
 use crate::domain::catalog::RevocationTable;
 use crate::domain::device_command::Handover;
@@ -41,6 +44,16 @@ pub struct OutboxLimits {
     pub qos2_in_flight_messages_max: usize,
 }
 
+/// Whose messages a shard is sending, and how.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sender {
+    pub tenant: TenantKey,
+    /// The shard's own number, unless the messages must pass through its inbox.
+    pub direct_shard: u16,
+    /// As in [`ShardBatch`].
+    pub is_paid: bool,
+}
+
 /// The state of a shard. It belongs to one thread; nothing here locks or awaits.
 pub struct ShardState {
     /// This shard's index in [`Shards`].
@@ -55,8 +68,9 @@ pub struct ShardState {
     pub(super) wheel: Wheel,
     /// The wills of connections that have ended.
     pub(super) wills: Wills,
-    /// Unsent batches for other shards, by shard number.
-    pub(super) outgoing: Vec<ShardBatch>,
+    pub(super) sender: Sender,
+    /// Unsent batches for inboxes, by shard number.
+    pub(super) outgoing: Vec<Vec<ShardBatch>>,
     /// The send buffers for other nodes.
     pub(super) nodes: Outgoing,
     /// Commands that are waiting to be submitted to the partitions.
@@ -83,8 +97,8 @@ pub struct ShardState {
     /// The connections that the next census visits.
     pub(super) holders: Vec<Holder>,
     pub(super) receiving: ReceiveBuffers,
-    /// What the last turn has left of the inbox's contents.
-    pub(super) arrears: Option<Box<InboxContents>>,
+    pub(super) arrears: Arrears,
+    pub(super) paused_tenants: PausedTenants,
     pub(super) shards: Shards,
     /// Bytes in all outboxes. A shared payload counts for each of them.
     pub(super) bytes: usize,
@@ -117,7 +131,8 @@ impl ShardState {
             pool: BufferPool::default(),
             wheel: Wheel::default(),
             wills: Wills::default(),
-            outgoing: shards.iter().map(|_| ShardBatch::default()).collect(),
+            sender: Sender { tenant: TenantKey::default(), direct_shard: number, is_paid: true },
+            outgoing: shards.iter().map(|_| Vec::new()).collect(),
             nodes: Outgoing::new(number, forwarding),
             queueing: Queueing::default(),
             groups: ShardSharedSubscriptions::default(),
@@ -133,7 +148,8 @@ impl ShardState {
             credit: ShardCredit::default(),
             holders: Vec::new(),
             receiving: ReceiveBuffers::default(),
-            arrears: None,
+            arrears: Arrears::default(),
+            paused_tenants: PausedTenants::default(),
             shards,
             bytes: 0,
             sampler: Sampler::default(),

@@ -3,14 +3,45 @@
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, SharedPayload};
-use super::inbox::{Control, Delivery, ShardBatch};
+use super::inbox::{Control, ShardBatch};
 use super::pause::PauseReason;
-use super::state::ShardState;
+use super::state::{Sender, ShardState};
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::forward::Ticket;
+use crate::actors::space::traffic::TenantKey;
 use crate::mqtt::packet::burst::Burst;
 
+/// No shard has this number.
+const NO_SHARD: u16 = u16::MAX;
+
 impl ShardState {
+    /// The next messages are the tenant's, have their credit, and go straight to the subscribers on this shard.
+    #[inline]
+    pub fn send_as(&mut self, tenant: TenantKey) {
+        self.sender = Sender { tenant, direct_shard: self.number, is_paid: true };
+    }
+
+    /// Until the next [`Self::send_as`], messages reach the subscribers on this shard through its inbox, and so stay
+    /// behind those that are already there.
+    pub fn send_through_inbox(&mut self) {
+        self.sender.direct_shard = NO_SHARD;
+    }
+
+    /// Until the next [`Self::send_as`], messages wait for their credit in the inboxes.
+    pub fn send_unpaid(&mut self) {
+        self.sender.is_paid = false;
+    }
+
+    /// Whether the subscribers on `shard` get the next message without an inbox.
+    #[inline]
+    pub fn is_direct(&self, shard: u16) -> bool {
+        shard == self.sender.direct_shard
+    }
+
+    pub fn tenant_of_sender(&self) -> TenantKey {
+        self.sender.tenant
+    }
+
     /// Collects a QoS 0 message for connections of another shard; handed over at the end of the turn.
     pub fn transfer_plain(
         &mut self,
@@ -38,12 +69,17 @@ impl ShardState {
         self.batch_for(shard).push_acknowledged(frame, targets);
     }
 
-    /// The batch for another shard, to which the caller adds one delivery.
+    /// The sender's batch for a shard, to which the caller adds one delivery.
     #[inline]
     pub(super) fn batch_for(&mut self, shard: u16) -> &mut ShardBatch {
         self.wake_flusher();
         let followed = self.hand_on_sample();
-        let batch = &mut self.outgoing[usize::from(shard)];
+        let Sender { tenant, is_paid, .. } = self.sender;
+        let batches = &mut self.outgoing[usize::from(shard)];
+        if batches.last().is_none_or(|last| (last.tenant, last.is_paid) != (tenant, is_paid)) {
+            batches.push(ShardBatch { is_paid, ..ShardBatch::new(tenant) });
+        }
+        let batch = batches.last_mut().expect("a batch was just added");
         batch.follow_next(followed);
         batch
     }
@@ -80,12 +116,8 @@ impl ShardState {
 
     pub(super) fn hand_over(&mut self) {
         self.congested = false;
-        for (number, batch) in self.outgoing.iter_mut().enumerate() {
-            if batch.deliveries.is_empty() {
-                continue;
-            }
-            if let Err(batch_back) = self.shards[number].offer(std::mem::take(batch), self.number) {
-                *batch = batch_back;
+        for (number, batches) in self.outgoing.iter_mut().enumerate() {
+            if !batches.is_empty() && !self.shards[number].offer(batches, self.number) {
                 self.congested = true;
             }
         }
@@ -95,49 +127,5 @@ impl ShardState {
         for shard in shards {
             self.shards[usize::from(*shard)].control(Control::Uncongested);
         }
-    }
-
-    /// Delivers messages until they have cost `bytes_left`. Returns whether the batch is finished.
-    pub(super) fn deliver_batch(&mut self, batch: &mut ShardBatch, bytes_left: &mut usize) -> bool {
-        for (position, delivery) in batch.deliveries.iter().enumerate().skip(batch.delivered) {
-            if *bytes_left == 0 {
-                batch.delivered = position;
-                return false;
-            }
-            let bytes = delivery.fan_out_bytes();
-            *bytes_left = bytes_left.saturating_sub(bytes);
-            self.charge(bytes);
-            let followed = batch.followed.filter(|(followed, _)| *followed == position);
-            if let Some((_, read_at)) = followed {
-                self.take_sample(read_at);
-            }
-            match delivery {
-                Delivery::Plain { start, end, payload, targets } => {
-                    for target in targets.iter() {
-                        self.deliver_plain(*target, &batch.arena[*start..*end], payload);
-                    }
-                }
-                Delivery::Burst { position, count, targets } => {
-                    let burst = Burst { bytes: &batch.arena[position.clone()], count: *count };
-                    targets.iter().for_each(|target| self.deliver_burst(*target, burst));
-                }
-                Delivery::Acknowledged { frame, targets } => {
-                    for target in targets.iter() {
-                        self.deliver_acknowledged(*target, frame);
-                    }
-                }
-                Delivery::Assigned(frame, target) => {
-                    self.clean_shared_subscriptions().deliver_assigned(*target, frame)
-                }
-                Delivery::AssignedPlain(plain) => plain.read(&batch.arena, |assigned| {
-                    self.clean_shared_subscriptions().deliver_assigned_plain(plain.member, assigned);
-                }),
-            }
-            if followed.is_some() {
-                self.end_sample();
-            }
-        }
-        batch.delivered = batch.deliveries.len();
-        true
     }
 }

@@ -29,7 +29,7 @@ use smol_str::SmolStr;
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::reindex::Reindexing;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
-use crate::actors::space::traffic::Traffic;
+use crate::actors::space::traffic::{TenantKey, Traffic};
 use crate::clock;
 use crate::domain::address::{CanonicalTopic, TopicClass};
 use crate::domain::catalog::{Catalog, SessionRow};
@@ -147,6 +147,11 @@ impl Space {
     pub fn admits(&self, rate: Rate, now_ns: u64) -> bool {
         let take = |full_at_ns| rate.admit(full_at_ns, now_ns);
         self.full_at_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    }
+
+    #[inline]
+    pub fn tenant(&self) -> TenantKey {
+        TenantKey::of(&self.traffic)
     }
 
     /// This node's ID, once it is assigned.

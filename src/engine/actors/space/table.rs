@@ -64,6 +64,11 @@ impl Spaces {
         }
     }
 
+    /// This node's ID, once it is assigned.
+    pub fn own_node(&self) -> Option<u32> {
+        self.own_node.get()
+    }
+
     /// Records a Raft entry that has ended a session whose connection may still be open. For the observer only.
     pub fn note_end(&self, index: u64) {
         self.last_end.fetch_max(index, Ordering::AcqRel);
