@@ -49,6 +49,7 @@ use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, AccessLayer};
 use super::admission::Admission;
 use super::device_csv;
 use super::grpc::access::AccessApi;
+use super::grpc::alarm::AlarmApi;
 use super::grpc::audit::AuditApi;
 use super::grpc::authority::AuthorityApi;
 use super::grpc::backup::BackupApi;
@@ -94,6 +95,7 @@ use super::middleware::MiddlewareLayer;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
 use super::validate::descriptors;
+use rookery_proto::rookery::devices::v1::alarm_service_server::AlarmServiceServer;
 use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServiceServer;
 use rookery_proto::rookery::devices::v1::command_service_server::CommandServiceServer;
 use rookery_proto::rookery::devices::v1::credential_service_server::CredentialServiceServer;
@@ -263,6 +265,7 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         .with(limited!(HistoryServiceServer, HistoryApi::new(backend.clone())))
         .with(limited!(CommandServiceServer, CommandApi::new(backend.clone())))
         .with(limited!(RolloutServiceServer, RolloutApi::new(backend.clone())))
+        .with(limited!(AlarmServiceServer, AlarmApi::new(backend.clone())))
         .with(limited!(TwinServiceServer, TwinApi::new(backend.clone())))
         .with(limited!(AuthorityServiceServer, AuthorityApi::new(backend.clone())))
         .with(limited!(CredentialServiceServer, CredentialApi::new(backend.clone())))

@@ -4,12 +4,26 @@ use std::cell::OnceCell;
 
 use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::features::FORMAT_10;
+use rookery_engine::store::{Feature, StoreError};
 use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
-use rookery_outputs::expression::{NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables};
+use rookery_outputs::expression::{Expression, NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables};
 
 use super::twin::StoredTwin;
+
+/// Rejects a variable that the previous release lacks, because a node of that release could get the next page of a
+/// search, or run the rollout.
+///
+/// # Errors
+/// [`StoreError::OldFormat`].
+pub fn check_format(expression: &Expression, catalog: &Catalog) -> Result<(), StoreError> {
+    if expression.variables.contains("alarms") && !catalog.has_entered_format(Feature::ALARMS.format) {
+        return Err(StoreError::unsupported(Feature::ALARMS, FORMAT_10));
+    }
+    Ok(())
+}
 
 /// Runs `verdict` with the variables of a device. It runs twice if a document cannot be read.
 ///
@@ -71,6 +85,7 @@ impl VariableSource<'_> {
             "offline_s" => Datum::unsigned(self.offline_s()),
             "last_report_s" => Datum::unsigned(self.last_report_s()),
             "silent" => Datum::Bool(catalog.is_silent(&device.id)),
+            "alarms" => Datum::text_list(catalog.active_alarms_of(device).map(|it| it.name), budget)?,
             "disabled" => Datum::Bool(device.is_disabled),
             "config" => self.document("config", twin().config.as_deref()),
             "state" => self.document("state", twin().state.as_deref()),

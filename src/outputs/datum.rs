@@ -142,6 +142,14 @@ impl Datum {
         Self::map(entries.into_iter().map(entry), budget)
     }
 
+    /// A list of texts.
+    pub fn text_list<'a>(
+        texts: impl IntoIterator<Item = &'a str>,
+        budget: &Budget,
+    ) -> Result<Self, OverBudget> {
+        Self::list(texts.into_iter().map(|text| Self::text(text, budget)), budget)
+    }
+
     /// `None` if the key is missing, or if this is not a map.
     pub(crate) fn get(&self, key: &DatumKey) -> Option<&Self> {
         let Self::Map(entries) = self else { return None };

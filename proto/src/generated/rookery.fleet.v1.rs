@@ -2839,6 +2839,9 @@ pub struct DeviceStatus {
     /// Up to 20 rollouts that the device has yet to finish, or has failed. Empty unless the caller has the READER role.
     #[prost(message, repeated, tag = "230")]
     pub rollouts: ::prost::alloc::vec::Vec<DeviceRollout>,
+    /// The names of the device's active alarms.
+    #[prost(string, repeated, tag = "360")]
+    pub alarms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `DeviceStatus`.
 pub mod device_status {

@@ -579,6 +579,9 @@ pub struct OutputStatus {
     /// deleted or disabled. Counted since each node started.
     #[prost(uint64, tag = "270")]
     pub unroutable: u64,
+    /// The number of raised or acknowledged alarms. Only for the target `alarm`.
+    #[prost(uint64, optional, tag = "360")]
+    pub active_alarms: ::core::option::Option<u64>,
 }
 impl ::prost::Name for OutputStatus {
     const NAME: &'static str = "OutputStatus";

@@ -141,6 +141,7 @@ impl Method {
                 "rookery.admin.v1.SessionService"
                 | "rookery.admin.v1.GroupService"
                 | "rookery.admin.v1.QueueService"
+                | "rookery.devices.v1.AlarmService"
                 | "rookery.outputs.v1.OutputService",
                 "List",
             )
@@ -239,6 +240,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
         ("rookery.devices.v1.CommandService", "Call" | "Send" | "Cancel")
+        | ("rookery.devices.v1.AlarmService", "Acknowledge" | "Clear")
         | ("rookery.devices.v1.TwinService", "Update" | "Resend") => Needed::Action(ApiAction::Operate),
         // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")

@@ -143,6 +143,12 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     if let Some(name) = request.get_field_by_name("node_id").and_then(|id| node_name(id.as_u64()?)) {
         return shortened(&name);
     }
+    // A change of one device's alarm is about that device, not about its registry.
+    if let Some([Value::String(id)]) =
+        request.get_field_by_name("device_ids").as_deref().and_then(Value::as_list)
+    {
+        return shortened(id);
+    }
     let names_resource = |name: &str| match name {
         "folder_id" => false,
         "id" | "node" | "ip_address" => true,
@@ -158,7 +164,7 @@ pub fn resource_of(request: &DynamicMessage) -> String {
     text.unwrap_or_default()
 }
 
-/// The name of the output, CA, rollout or blocked device that a request refers to within its registry or broker.
+/// The name of the output, alarm, CA, rollout or blocked device that a request refers to within its registry or broker.
 pub fn member_of(request: &DynamicMessage) -> Option<String> {
     let has_members =
         matches!(request.descriptor().package_name(), "rookery.outputs.v1" | "rookery.devices.v1");

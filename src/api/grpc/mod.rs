@@ -7,12 +7,13 @@
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`],
-//!   [`rollout`], [`revocation_report`];
+//!   [`rollout`], [`alarm`], [`revocation_report`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
 //!   [`client_trace`].
 
 pub mod access;
+pub mod alarm;
 pub mod audit;
 pub mod authority;
 pub mod backup;

@@ -66,12 +66,17 @@ impl OutputApi {
             let is_editor = allows(&call.caller.token, ApiAction::Change, &output.space, &catalog);
             let keys = if is_editor { keys_to_pb(output) } else { keys_without_header_values(output) };
             let topic_warnings = names::filter_warnings(&catalog, &output.space, &keys.topics);
+            let active_alarms = output.alarm.is_some().then(|| catalog.active_alarms(output) as u64);
             pb::Output {
                 space_id: output.space.as_str().to_owned(),
                 id: output.id.to_string(),
                 space_name: catalog.name_of(&output.space.owner()).to_owned(),
                 created_at: Some(timestamp(output.created_at)),
-                status: Some(pb::OutputStatus { topic_warnings, ..statuses.get(output, is_editor) }),
+                status: Some(pb::OutputStatus {
+                    topic_warnings,
+                    active_alarms,
+                    ..statuses.get(output, is_editor)
+                }),
                 ..keys
             }
         };

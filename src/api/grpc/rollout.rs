@@ -21,6 +21,7 @@ use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
+use crate::fleet::device_variables;
 use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::RolloutPlan;
 
@@ -49,6 +50,7 @@ fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Resul
     let registry = view.require_registry(&request.registry_id)?.id.clone();
     let spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
     let plan = RolloutPlan::compile(&spec).map_err(|error| FieldViolation::new(error.field, error.rule))?;
+    plan.expressions().try_for_each(|(_, it)| device_variables::check_format(it, &view))?;
     let mut rollout = Rollout::new(rand::random(), registry, name.into(), spec, clock::now());
     if let Some(existing) = view.check_new_rollout(&rollout)? {
         return Ok(Prepared::Existing(Arc::clone(existing)));

@@ -1,17 +1,19 @@
-//! Converts the twins and patches that are JSON strings in gRPC but embedded JSON in REST. They are handled as raw
-//! text, so numbers keep their precision.
+//! Converts the twins, patches and alarm fields that are JSON strings in gRPC but embedded JSON in REST. They are
+//! handled as raw text, so numbers keep their precision.
 
 use std::collections::BTreeMap;
 
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::value::{RawValue, to_raw_value};
 
-const DOCUMENTS: [&str; 5] = [
+const DOCUMENTS: [&str; 7] = [
+    "rookery.devices.v1.Alarm.fields",
     "rookery.devices.v1.RolloutSpec.config",
     "rookery.devices.v1.Twin.config",
     "rookery.devices.v1.Twin.state",
     "rookery.devices.v1.Twin.difference",
     "rookery.devices.v1.UpdateTwinRequest.config",
+    "rookery.outputs.v1.PreviewChange.fields",
 ];
 
 /// Whether the field holds a JSON document.
@@ -21,7 +23,7 @@ pub fn is_document(field: &FieldDescriptor) -> bool {
 
 /// Whether the message, or a message in it, has a document field.
 pub fn has_documents(message: &MessageDescriptor) -> bool {
-    message.package_name() == "rookery.devices.v1"
+    matches!(message.package_name(), "rookery.devices.v1" | "rookery.outputs.v1")
         && message
             .fields()
             .any(|field| is_document(&field) || field.kind().as_message().is_some_and(has_documents))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::queue::QueueId;
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
 use rookery_engine::store::queues::{QueueBacklog, QueueMetrics};
@@ -34,6 +35,7 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
             messages(&outputs, queues.metrics()),
             ignored_rows(&outputs),
             unroutable_records(&outputs),
+            catalog.read(active_alarms),
             Family {
                 name: "rookery_output_paused",
                 help: "1 while an `output` is paused",
@@ -82,6 +84,17 @@ fn messages(outputs: &Outputs, metrics: &QueueMetrics) -> Family {
     Family {
         name: "rookery_output_messages",
         help: "Messages of an `output` by `result`",
+        values: values.collect(),
+    }
+}
+
+fn active_alarms(catalog: &Catalog) -> Family {
+    let values = catalog.outputs().filter(|it| it.alarm.is_some()).map(|rule| {
+        (vec![("output", rule.id.to_string())], SampleValue::Gauge(catalog.active_alarms(rule) as u64))
+    });
+    Family {
+        name: "rookery_output_active_alarms",
+        help: "Raised or acknowledged alarms of an `output`; every node reports the cluster's total",
         values: values.collect(),
     }
 }

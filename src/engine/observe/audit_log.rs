@@ -106,8 +106,8 @@ impl AuditLog {
         let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
         let part = wanted.into_iter().find(|text| !text.is_empty());
         let quoted = part.map(|text| serde_json::Value::from(text.to_ascii_lowercase()).to_string());
-        // Without its opening quotation mark, because the name of a member follows that of its registry.
-        let part = quoted.as_deref().map(|text| &text[1..]);
+        // Without its quotation marks, because a resource's name can have two parts.
+        let part = quoted.as_deref().map(|text| &text[1..text.len() - 1]);
         let event_type = query.event_type.to_ascii_lowercase();
         let has_type = |text: &str| event_type.is_empty() || text.to_ascii_lowercase().contains(&event_type);
         let is_in_time =
@@ -123,9 +123,9 @@ impl AuditLog {
             let record: AuditRecord = may_fit.then(|| serde_json::from_str(line).ok())??;
             let caller: [&str; 4] =
                 [&record.subject_id, &record.subject_name, &record.person_subject, &record.person_email];
-            let member = record.resource_name.split_once('/').map_or("", |(_, member)| member);
+            let (owner, member) = record.resource_name.split_once('/').unwrap_or_default();
             let is_wanted = fits(&query.subject_id, &caller)
-                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name, member])
+                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name, owner, member])
                 && fits(&query.request_id, &[&record.request_id])
                 && (!query.only_failed || record.code != 0)
                 && has_type(&record.event_type);
@@ -184,6 +184,7 @@ mod tests {
             log.read(&query).unwrap().iter().map(|record| record.at_ns).collect()
         };
         assert_eq!((times("HOOK"), times("plant/hook"), times("ook")), (vec![1, 2], vec![1], vec![]));
+        assert_eq!(times("plant"), [1, 3]);
     }
 
     #[test]

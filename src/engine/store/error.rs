@@ -72,7 +72,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// The error for a feature that format `written` lacks.
-    pub(super) fn unsupported(feature: Feature, written: u32) -> Self {
+    pub fn unsupported(feature: Feature, written: u32) -> Self {
         Self::OldFormat { what: feature.name, needed: feature.format, written }
     }
 

@@ -118,8 +118,8 @@ impl RolloutPlan {
         })
     }
 
-    /// The rollouts that the expressions read, each with the field that names it.
-    pub fn references(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    /// The expressions that are set, each with its field.
+    pub fn expressions(&self) -> impl Iterator<Item = (&'static str, &Expression)> {
         [
             ("spec.where", &self.selector),
             ("spec.done_when", &self.done_when),
@@ -127,7 +127,13 @@ impl RolloutPlan {
         ]
         .into_iter()
         .filter_map(|(field, expression)| Some((field, expression.as_ref()?)))
-        .flat_map(|(field, expression)| expression.rollouts.iter().map(move |name| (field, name.as_str())))
+    }
+
+    /// The rollouts that the expressions read, each with the field that names it.
+    pub fn references(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.expressions().flat_map(|(field, expression)| {
+            expression.rollouts.iter().map(move |name| (field, name.as_str()))
+        })
     }
 
     /// Whether a device matches `where`.

@@ -55,6 +55,7 @@ const DEVICE_VARIABLES: &[&str] = &[
     "in_sync",
     "last_report_s",
     "silent",
+    "alarms",
     "disabled",
     "certificate_expiring",
     "certificate_expires_in_s",

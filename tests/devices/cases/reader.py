@@ -49,6 +49,7 @@ rookery.admin.v1.SessionService viewer: Get List denied: Delete Kick
 rookery.admin.v1.SpaceService viewer: GetRoutes List
 rookery.admin.v1.TokenService denied: AddKey Create List Revoke
 rookery.admin.v1.UsageService viewer: Get denied: UpdateQuotas
+rookery.devices.v1.AlarmService viewer: List denied: Acknowledge Clear
 rookery.devices.v1.AuthorityService viewer: List denied: Add ClearRevocations Link LockOut Remove Revoke Unblock
 rookery.devices.v1.CommandService reader: Get List denied: Call Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: DisableDevice EnableDevice

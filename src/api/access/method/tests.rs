@@ -92,6 +92,9 @@ rookery.admin.v1.TokenService
 rookery.admin.v1.UsageService
   -: UpdateQuotas
   vREA: Get
+rookery.devices.v1.AlarmService
+  EA: Acknowledge Clear
+  vREA: List
 rookery.devices.v1.AuthorityService
   -: Add ClearRevocations Link LockOut
   EA: Remove Revoke Unblock
@@ -297,6 +300,7 @@ fn an_operator_adds_only_changes_of_single_devices_to_a_reader_and_only_in_its_f
         added.extend(adds.then(|| path.trim_start_matches("/rookery.devices.v1.")));
     }
     added.sort_unstable();
+    let alarms = ["AlarmService/Acknowledge", "AlarmService/Clear"];
     let commands = ["CommandService/Call", "CommandService/Cancel", "CommandService/Send"];
-    assert_eq!(added, [&commands[..], &["TwinService/Resend", "TwinService/Update"]].concat());
+    assert_eq!(added, [&alarms[..], &commands[..], &["TwinService/Resend", "TwinService/Update"]].concat());
 }

@@ -23,6 +23,7 @@ use crate::api::error::ApiError;
 use crate::api::grpc::call::Backend;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
+use crate::diagnosis::alarms::with_alarms;
 use crate::diagnosis::anonymous::{LoginByName, with_login_by_name};
 use crate::diagnosis::gateways;
 use crate::diagnosis::language::{self, Language};
@@ -215,6 +216,8 @@ impl DiagnosisInput {
         );
         let words = with_rollouts(words, &self.rollouts, language);
         let words = with_last_report(words, &known, silent_after_s.filter(|_| silent), language);
+        let alarms = self.active_alarms();
+        let words = with_alarms(words, &alarms, language);
         let rollouts = self.rollouts.iter().map(|facts| {
             let (status, reason) = facts.standing.codes();
             pb::DeviceRollout {
@@ -237,8 +240,15 @@ impl DiagnosisInput {
             last_report_time: known.monitoring.last_pub_activity_time.map(convert::timestamp),
             silent_after_s,
             rollouts: rollouts.collect(),
+            alarms,
         };
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))
+    }
+
+    /// Empty while this node is not serving, because its data may be stale.
+    fn active_alarms(&self) -> Vec<String> {
+        let active = self.catalog.active_alarms_of(&self.device).filter(|_| self.stale_since.is_none());
+        active.map(|it| it.name.to_owned()).collect()
     }
 
     fn may_be_child(&self) -> bool {
