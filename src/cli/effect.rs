@@ -5,6 +5,7 @@
 use self::CommandEffect::{Asks, AsksItself, Changes, Local, Reads};
 use crate::CliCommand;
 use crate::arguments::admin::{OperationCommand, TokenCommand};
+use crate::arguments::alarm::AlarmCommand;
 use crate::arguments::authority::AuthorityCommand;
 use crate::arguments::backup::BackupCommand;
 use crate::arguments::broker::BrokerCommand;
@@ -66,12 +67,13 @@ impl CliCommand {
             | Self::Refused(_)
             | Self::Usage(_)
             | Self::Trace(_)
+            | Self::Alarm(AlarmCommand::List(_))
             | Self::Backup(BackupCommand::Create(_))
             | Self::Certificate(AllCertificatesCommand::List { .. })
             | Self::Operation(OperationCommand::Get { .. })
             | Self::Group(GroupCommand::List { .. } | GroupCommand::Show { .. })
             | Self::Space(SpaceCommand::List(_) | SpaceCommand::Routes { .. }) => Reads,
-            Self::Apply(_) => AsksItself,
+            Self::Apply(_) | Self::Alarm(AlarmCommand::Ack(_) | AlarmCommand::Clear(_)) => AsksItself,
             Self::Registry(command) => registry(command),
             Self::Device(command) => device(command),
             Self::Broker(command) => broker(command),

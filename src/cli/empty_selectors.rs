@@ -5,7 +5,10 @@
 use clap::{ArgMatches, Command};
 
 /// Each command with the clap IDs of its selectors.
-const SELECTORS: [(&str, &[&str]); 27] = [
+const SELECTORS: [(&str, &[&str]); 30] = [
+    ("alarm ack", &["registry_id"]),
+    ("alarm clear", &["registry_id"]),
+    ("alarm list", &["registry_id", "device", "name"]),
     ("audit", &["subject", "resource", "request_id"]),
     ("authenticator create", &["username_prefix"]),
     ("certificate list", &["registry_id"]),

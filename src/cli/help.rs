@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue};
 /// Commands that are not listed here appear under "Other".
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a node", &["serve", "demo", "doctor", "ready"]),
-    ("Devices and topics", &["registry", "device", "broker", "twin", "command", "rollout"]),
+    ("Devices and topics", &["registry", "device", "broker", "twin", "command", "rollout", "alarm"]),
     ("Messages", &["mqtt", "message", "output", "session", "trace", "group", "queue"]),
     ("Fleet files", &["apply", "export", "import"]),
     ("Monitoring and troubleshooting", &["status", "top", "usage", "refused", "space"]),
@@ -55,6 +55,7 @@ pub fn with_hint(mut error: clap::Error) -> clap::Error {
         "bridge" | "sink" | "webhook" => "see 'rookery output'",
         "job" | "ota" | "campaign" => "see 'rookery rollout'",
         "whoami" | "profile" => "see 'rookery context show'",
+        "alert" => "see 'rookery alarm'",
         "shadow" => "see 'rookery twin'",
         "version" => "use 'rookery --version'",
         _ => return error,

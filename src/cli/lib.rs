@@ -67,6 +67,7 @@ use rookery_engine::store::Formats;
 
 use self::arguments::ClientArguments;
 use self::arguments::admin::{LoginArguments, OperationCommand, TokenCommand};
+use self::arguments::alarm::AlarmCommand;
 use self::arguments::audit::AuditArguments;
 use self::arguments::backup::BackupCommand;
 use self::arguments::broker::BrokerCommand;
@@ -142,6 +143,8 @@ pub enum CliCommand {
     Command(MailboxAction),
     #[command(subcommand, visible_alias = "rollouts")]
     Rollout(RolloutSubcommand),
+    #[command(subcommand, visible_alias = "alarms")]
+    Alarm(AlarmCommand),
     #[command(subcommand, visible_alias = "certificates")]
     Certificate(AllCertificatesCommand),
     Apply(ApplyArguments),
@@ -388,6 +391,9 @@ async fn perform(cli: &Cli, formats: Formats) -> Result<(), CliError> {
         CliCommand::Command(command) => session(cli, formats)?.device_command(command).await,
         CliCommand::Rollout(command) => {
             with_id_flags(session(cli, formats)?, async |context| context.rollout(command).await).await
+        }
+        CliCommand::Alarm(command) => {
+            with_id_flags(session(cli, formats)?, async |context| context.alarm(command).await).await
         }
         CliCommand::Certificate(command) => session(cli, formats)?.all_certificates(command).await,
         CliCommand::Trace(arguments) => session(cli, formats)?.trace(arguments).await,

@@ -9,6 +9,7 @@ import node_mistakes
 # Commands that only read, only add, or have a command that undoes them. The key is the parent command.
 HARMLESS = {
     "": "audit completion demo doctor login logout ready refused status top trace usage",
+    "alarm": "list",
     "authenticator": "create get list test",
     "broker": "create get list logs why",
     "broker certificate": "add list",
@@ -61,6 +62,8 @@ RESOURCES = {
     "twin set": "{device} {{}} --replace",
     "message publish": "{broker} -t setpoint -m 0 --retain",
     "message delete": "{broker} --topic #",
+    "alarm ack": "leak {device}",
+    "alarm clear": "leak --all --registry-id {registry_id}",
     "output pause": "archive --registry-id {registry_id}",
     "output skip": "archive --registry-id {registry_id}",
     "output dead delete": "archive --registry-id {registry_id}",
@@ -108,7 +111,7 @@ PROMPTING = {"queue remove", "queue purge", "output dead delete"} | {
 
 # The rows of RESOURCES that a protected context refuses without `--yes`. The other rows change only one thing.
 FAR_REACHING = (PROMPTING - {"queue remove", "device delete"}) | {
-    *("rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
+    *("alarm clear", "rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
     *(f"registry authority {verb}" for verb in ("clear-revocations", "lock-out", "remove")),
     *("registry yds-export delete", "quota set"),
     *(f"{kind} {verb}" for kind in ("registry", "broker") for verb in ("update", "certificate delete", "password delete")),

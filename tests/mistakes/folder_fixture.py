@@ -64,6 +64,10 @@ class Folder:
         def write(name, content):
             return self.node.stage.file(f"{self.folder}/{name}.json", json.dumps(content))
 
+        leak = {"name": "leak", "topics": ["$devices/+/events/leak"], "alarm": {"raise": "true"}}
+        self.run(f"apply -f {write('rule', {'registries': [{'name': 'plant', 'outputs': [leak]}]})}")
+        self.node.run(*f"message publish pump -q 1 -t $me/device/events/leak -m 1 --folder-id {self.folder}".split())
+        until(lambda: self.run("alarm list --registry plant"), "the alarm is raised")
         rollout = {"registry": "plant", "config": {"speed": 2}}
         self.run(f"rollout start -f {write('update', rollout | {'name': 'update'})}")
         self.values["rollout_file"] = write("next", rollout | {"name": "next"})
@@ -73,6 +77,7 @@ class Folder:
     def state(self):
         lines = ["export --only-folder {folder}", "registry yds-export list plant", "message list bus"]
         lines += ["queue peek {session}", "command list pump", "issuer get {folder}", "authenticator get {folder}"]
+        lines += ["alarm list --registry plant"]
         state = {line: self.run(line.format(**self.values)) for line in lines}
         return state | {
             "config": self.run("twin get pump")["config"],

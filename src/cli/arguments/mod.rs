@@ -6,10 +6,11 @@
 //! [`credential`], and get subcommands from [`rule`], [`authority`], [`logs`] and [`presence`]. [`text`] has
 //! `--encoding`. Then one file per command group: [`twin`], [`device_command`], [`fleet`], [`import`], [`message`],
 //! [`mqtt`], [`cluster`], [`group`], [`queue`], [`output`], [`backup`], [`admin`] (operations and tokens), [`audit`].
-//! [`usage`] also has the quotas of folders, and [`rollout`] has `--where` for bulk changes.
+//! [`usage`] also has the quotas of folders, and [`rollout`] has `--where` for bulk changes. [`alarm`] has alarms.
 //! [`identity`] has issuers and authenticators, [`trace`] has client traces, and [`context`] has saved connections.
 
 pub mod admin;
+pub mod alarm;
 pub mod audit;
 pub mod authority;
 pub mod backup;

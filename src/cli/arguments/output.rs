@@ -9,7 +9,7 @@ use super::cluster::Confirmed;
 use super::mqtt::parse_user_property;
 use super::text::TextArguments;
 
-/// Forward messages to webhooks, databases, Kafka, MQTT bridges, other topics or child devices
+/// Forward messages to webhooks, databases, Kafka, MQTT bridges, other topics, child devices or alarms
 #[derive(Subcommand, Clone, Debug)]
 pub enum OutputCommand {
     /// Create a webhook output. For other targets and settings, use a fleet file (docs/integrations/outputs.md)
@@ -31,7 +31,7 @@ pub enum OutputCommand {
     Preview(PreviewArguments),
     /// Test the connection, credentials and table or topic from every node, without sending a message
     Test(NamedOutput),
-    /// Pause delivery; messages are still queued
+    /// Pause delivery; messages are still queued, and an alarm rule replays them when it resumes
     Pause(NamedOutput),
     /// Resume delivery
     Resume {
@@ -132,12 +132,16 @@ pub struct PreviewArguments {
         long,
         value_name = "TEXT",
         allow_hyphen_values = true,
-        required_unless_present = "message_file"
+        required_unless_present_any = ["message_file", "sequence"]
     )]
     pub message: Option<String>,
     /// File with the payload, which may be binary
     #[arg(long, value_name = "PATH", conflicts_with = "message")]
     pub message_file: Option<PathBuf>,
+    /// For an alarm rule: a file with up to 100 lines of `SECONDS PAYLOAD`, or - for standard input. Shows when the
+    /// alarm would be raised and cleared; time runs on after the last line
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["message", "message_file"])]
+    pub sequence: Option<PathBuf>,
     /// Device that publishes the message, for topics that several devices may use
     #[arg(long, value_name = "NAME|ID")]
     pub publisher: Option<String>,

@@ -63,7 +63,7 @@ pub struct FindDevices {
     #[arg(long = "type", value_name = "TYPE")]
     pub device_type: Option<DeviceType>,
     /// Filter by a CEL expression over device.id, device.name, device.type, device.labels, online, offline_s,
-    /// last_report_s, silent, disabled, certificate_expiring and certificate_expires_in_s.
+    /// last_report_s, silent, alarms, disabled, certificate_expiring and certificate_expires_in_s.
     /// Readers can also use config, state and in_sync, directly or on part("NAME"), and rollout("NAME")
     #[arg(long = "where", value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
     pub condition: Option<String>,

@@ -5,7 +5,7 @@
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`device_call`], [`rollout`] with its [`rollout_texts`],
-//!   [`search`];
+//!   [`search`], [`alarm`] with [`alarm_preview`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
 //!   [`queue`], [`warnings`], [`trace`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
@@ -14,6 +14,8 @@
 //!   [`login`], [`audit`], [`context`].
 
 pub mod admin;
+mod alarm;
+mod alarm_preview;
 mod audit;
 mod authority;
 pub mod backup;

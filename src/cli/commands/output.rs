@@ -5,10 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::file;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::outputs::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
+use super::alarm_preview;
 use super::listing::Listing;
 use super::message::row;
 use super::queue::note_silent_partitions;
@@ -53,6 +55,10 @@ const DEAD_COLUMNS: &[Column] = &[
     Column::new("FAILED AT", "since").place(1),
 ];
 
+const PAUSED_ALARM_RULE: &str = "note: until this rule resumes, messages and timers change no alarm. Its backlog will \
+    then be replayed, and can raise and clear alarms. To mute some devices instead, exclude them by a label: \
+    `when: \"!has(device.labels.muted)\"`";
+
 /// The findings about outputs that `rookery status` shows.
 #[derive(Debug, Default)]
 pub(super) struct OutputFindings {
@@ -64,6 +70,10 @@ fn warn_of_topics(output: &pb::Output) {
     for warning in output.status.iter().flat_map(|status| &status.topic_warnings) {
         note(&one_line(&format!("warning: output {}: {warning}", output.name)));
     }
+}
+
+pub(super) fn is_alarm_rule(output: &pb::Output) -> bool {
+    matches!(output.target, Some(pb::output::Target::Alarm(_)))
 }
 
 fn preview_line(record: &str, child: Option<&pb::PreviewChild>, topic: Option<&String>) -> String {
@@ -170,7 +180,11 @@ impl CommandContext {
         }
     }
 
-    async fn outputs_named(&mut self, space_id: &str, name: &str) -> Result<Vec<pb::Output>, CliError> {
+    pub(super) async fn outputs_named(
+        &mut self,
+        space_id: &str,
+        name: &str,
+    ) -> Result<Vec<pb::Output>, CliError> {
         let answer = self.client.call(OUTPUTS, "List", json!({ "space_id": space_id, "name": name })).await?;
         Ok(typed::<pb::ListOutputsResponse>(&answer)?.outputs)
     }
@@ -180,7 +194,20 @@ impl CommandContext {
         if let Some(space_id) = self.output_owner(owner).await? {
             return Ok(json!({ "space_id": space_id, "name": name }));
         }
-        let mut outputs = self.outputs_named("", name).await?;
+        let outputs = self.outputs_named("", name).await?;
+        if outputs.is_empty() {
+            return Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`")));
+        }
+        let output = self.only_output(outputs, "--registry-name or --broker-name").await?;
+        Ok(json!({ "space_id": output.space_id, "name": name }))
+    }
+
+    /// Chooses among one or more outputs with the same name. `flags` are those that would name the owner.
+    pub(super) async fn only_output(
+        &mut self,
+        mut outputs: Vec<pb::Output>,
+        flags: &str,
+    ) -> Result<pb::Output, CliError> {
         if outputs.len() > 1 && self.client.has_explicit_folder() {
             // Another folder's output must not make the name ambiguous.
             let folder = self.client.folder_id().await?;
@@ -190,21 +217,18 @@ impl CommandContext {
                 outputs.retain(|output| spaces.contains(&output.space_id));
             }
         }
-        match &outputs[..] {
-            [] => Err(CliError::NotDone(format!("there is no output {name:?}; see `rookery output list`"))),
-            [only] => {
-                if self.client.guards_folder() {
-                    self.client.check_folder_of(SPACES, &only.space_id).await?;
-                }
-                Ok(json!({ "space_id": only.space_id, "name": name }))
-            }
-            several => {
-                let owners = several.iter().map(owner_word).collect::<Vec<_>>().join(", ");
-                let text =
-                    format!("{owners} each have an output {name:?}: add --registry-name or --broker-name");
-                Err(CliError::NotDone(text))
-            }
+        if let [first, _, ..] = &outputs[..] {
+            let owners = outputs.iter().map(owner_word).collect::<Vec<_>>().join(", ");
+            return Err(CliError::NotDone(format!(
+                "{owners} each have an output {:?}: add {flags}",
+                first.name
+            )));
         }
+        let only = outputs.pop().expect("the caller has found an output");
+        if self.client.guards_folder() {
+            self.client.check_folder_of(SPACES, &only.space_id).await?;
+        }
+        Ok(only)
     }
 
     /// The registry or broker of the folder, if there is just one.
@@ -247,7 +271,11 @@ impl CommandContext {
     async fn show_output(&mut self, method: &str, output: &NamedOutput) -> Result<(), CliError> {
         let request = self.name_output(output).await?;
         let answer = self.client.call(OUTPUTS, method, request).await?;
-        note_silence(&typed(&answer)?);
+        let output: pb::Output = typed(&answer)?;
+        note_silence(&output);
+        if method == "Pause" && is_alarm_rule(&output) {
+            note(PAUSED_ALARM_RULE);
+        }
         print_object(self.format, &shown(&answer, self.format.spelling())?)
     }
 
@@ -317,6 +345,10 @@ impl CommandContext {
             }
             None => STANDARD.encode(message.message.as_deref().unwrap_or_default()),
         });
+        if let Some(path) = &message.sequence {
+            request["sequence"] = alarm_preview::read_sequence(path, message.text.encoding)?;
+            self.client.require_feature(Feature::ALARMS).await?;
+        }
         let answer = self.client.call(OUTPUTS, "Preview", request).await?;
         let preview: pb::PreviewResponse = typed(&answer)?;
         if self.format == Format::Text {
@@ -324,18 +356,22 @@ impl CommandContext {
                 let (child, topic) = (preview.children.get(index), preview.topics.get(index));
                 write(&preview_line(record.trim_end(), child, topic))?;
             }
+            preview.changes.iter().try_for_each(|change| write(&alarm_preview::change_line(change)))?;
             for warning in &preview.setting_warnings {
                 note(&format!("warning: {}", one_line(warning)));
             }
             if !preview.skipped.is_empty() {
                 write(&format!("no record: {}\n", one_line(&preview.skipped)))?;
+            } else if preview.records.is_empty() && preview.changes.is_empty() && preview.error.is_empty() {
+                // Any other target either has a record, or gives a reason.
+                write("no alarm\n")?;
             }
             preview
                 .missing_keys
                 .iter()
                 .for_each(|key| note(&format!("note: missing key in {}", one_line(key))));
         } else {
-            print_facts(self.format, &answer)?;
+            print_object(self.format, &alarm_preview::with_parsed_fields(&answer, self.format.spelling())?)?;
         }
         match preview.error.as_str() {
             "" => Ok(()),

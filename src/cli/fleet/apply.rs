@@ -51,6 +51,9 @@ impl CommandContext {
             if fleet.objects.iter().any(Object::has_auto_limit) {
                 self.client.require_feature(Feature::AUTO_QUEUES).await?;
             }
+            if fleet.objects.iter().any(Object::is_alarm_rule) {
+                self.client.require_feature(Feature::ALARMS).await?;
+            }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_session_quota) {

@@ -42,6 +42,8 @@ def far_reaching_changes(stage):
         "command send --registry plant --where true -m reset": "2 devices",
         'twin set --registry plant --where true {"speed":0}': "2 devices",
         "twin resend --registry plant --where true": "resend 1 config to",
+        line("alarm clear"): 'clear the alarm "leak" of 1 device in registry "plant"',
+        "alarm ack leak pump valve": "2 devices",
         "device delete pump valve": "2 devices",
         "device disable pump valve": "2 devices",
         "node drain": "n1, which serves 1 client",
@@ -66,6 +68,7 @@ def far_reaching_changes(stage):
         "broker update bus --session-expiry 2d",
         "cluster rebalance",
         "twin resend pump",
+        "alarm ack leak pump",
         "device delete valve",
     ):
         shell.run(*command.split())

@@ -5,6 +5,7 @@ use std::path::Path as FilePath;
 use rookery_engine::domain::labels::Labels;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
+use rookery_proto::rookery::outputs::v1::output::Target;
 
 use super::keys::KeyReader;
 use super::{FleetFile, Object};
@@ -48,6 +49,11 @@ impl Object {
             _ => return false,
         };
         GivenSessionSettings { expiry_s: None, device_queue, backend_queue }.has_auto()
+    }
+
+    /// Whether the object is an output with the target `alarm`.
+    pub fn is_alarm_rule(&self) -> bool {
+        matches!(self.message.other(), Some(Message::Output(it)) if matches!(it.target, Some(Target::Alarm(_))))
     }
 
     /// Whether the object sets `sessions_per_device`.
