@@ -10,6 +10,7 @@ import { setPageError } from './freshness.js';
 import { t } from './i18n.js';
 import { KINDS, pathOf } from './kinds.js';
 import { access } from './pages/access.js';
+import { alarms } from './pages/alarms.js';
 import { audit } from './pages/audit.js';
 import { certificates } from './pages/certificates.js';
 import { cluster } from './pages/cluster.js';
@@ -53,6 +54,7 @@ const PAGES = {
   brokers: (page) => (page.id ? entityPage('broker', page) : spaceList('broker', page)),
   rollouts: (page) =>
     page.name ? untilDeleted('rollouts', rolloutPath(page.id, page.name), page, rolloutPage) : rollouts(page),
+  alarms,
   search,
   routes,
   messages,

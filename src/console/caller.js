@@ -99,8 +99,11 @@ const has = (role, folderId) => rolesOf(caller, folderId).some((given) => ORDER.
 export const mayReadMessages = (spaceId) => has('READER', folderOf(spaceId));
 /** For the menu, which does not depend on the current page. */
 export const mayReadMessagesInAnyFolder = () => has('READER');
-/** Commands and configs for single devices. */
-export const mayOperate = () => has('OPERATOR', folderOf());
+/**
+ * Commands, configs and alarms of single devices.
+ * @param {string} [spaceId]
+ */
+export const mayOperate = (spaceId) => has('OPERATOR', folderOf(spaceId));
 /** @param {string} [spaceId] */
 export const mayEdit = (spaceId) => has('EDITOR', folderOf(spaceId));
 /** @param {string} [spaceId] */

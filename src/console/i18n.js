@@ -5,7 +5,9 @@ export const LANGUAGES = { en: 'English', ru: 'Русский' };
 
 export const language = chosen();
 // The texts of a language are in several files, so that none grows too long.
-const PARTS = ['outputs', 'fleet', 'editor', 'usage', 'identity', 'trace', 'rollouts', 'navigation', 'changes'];
+const PARTS = [
+  'outputs', 'fleet', 'editor', 'usage', 'identity', 'trace', 'rollouts', 'navigation', 'changes', 'alarms',
+];
 const FILES = [language, ...PARTS.map((part) => `${part}.${language}`)];
 const read = async (name) => (await fetch(`/console/i18n/${name}.json`)).json();
 const words = Object.assign({}, ...(await Promise.all(FILES.map(read))));

@@ -9,6 +9,7 @@ import { language, t } from '../i18n.js';
 import { countFolders, nameOf, pageOf, pathOf } from '../kinds.js';
 import { performing } from '../parts/action.js';
 import { advice } from '../parts/advice.js';
+import { deviceAlarms } from '../parts/alarms.js';
 import { commandsCard } from '../parts/commands.js';
 import { idText } from '../parts/copy.js';
 import { credentials } from '../parts/credentials.js';
@@ -71,8 +72,9 @@ export async function devicePage({ id, signal }) {
     turn.button.classList.toggle('primary', isDisabled && !rule);
     gateways.update(device, isChild);
   };
-  const [status, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
+  const [status, alarms, access, log, allowed, sessions, waiting, ...contents] = await Promise.all([
     section(statusOf(device, onStatus, unlogged, signal)),
+    section(deviceAlarms(device, signal)),
     section(credentials('device', device, signal, noCredentials)),
     section(connectionLog(id, signal, unlogged)),
     section(rights(device, signal)),
@@ -104,6 +106,7 @@ export async function devicePage({ id, signal }) {
     folderLine(),
     make('div.head', make('h1', title, typeLabel(device.type)), actions),
     status,
+    alarms,
     make(
       'div.columns.main',
       make('div', contents, waiting, mayReadMessages() && messages(device, signal), log, allowed),

@@ -52,19 +52,20 @@ export async function outputPage({ id, name, signal }) {
     }
   };
   const buttons = mayEdit() ? actions(() => output, refresh, outcome) : undefined;
-  const dead = mayReadMessages() ? deadLetters(path, refresh, signal) : undefined;
+  const dead = mayReadMessages() ? deadLetters(path, !output.alarm, refresh, signal) : undefined;
   const parts = [warnings, outcome, make('div.columns', status, keys), ignored, dead?.node];
   const [showWarnings, showStatus, showKeys, showIgnored] = [warnings, status, keys, ignored].map(whenChanged);
   const draw = () => {
     const { status: now, ...rest } = output;
     const texts = [...now.topicWarnings, ...(now.settingWarnings ?? [])];
+    if (output.alarm && now.state === 'paused') texts.push(t('alarm.paused'));
     showWarnings([now.complaints, texts, now.silentNodes, now.silentPartitions, staleSince], () => [
       staleSince && make('p.warning', t('outputs.stale')),
       texts.map((warning) => make('p.warning', warning)),
       now.complaints.map(complaintText).map((complaint) => make('p.warning', t('output.own_complaint', { complaint }))),
       unanswered([now]),
     ]);
-    showStatus([now, isOutdated, staleSince], () => statusCard(now));
+    showStatus([now, isOutdated, staleSince], () => statusCard(output));
     showKeys(rest, () => [outputKeys(output), about(output)]);
     ignored.hidden = !now.ignoredNames?.length;
     showIgnored(now.ignoredNames, () => ignoredCard(now, id));
@@ -96,18 +97,21 @@ function whenChanged(place) {
   };
 }
 
-/** @param {Status} status */
-function statusCard(status) {
+/** @param {Output} output */
+function statusCard({ status, alarm, name, spaceId }) {
   const { waiting, waitingBytes, dropped, lastDroppedAt, problem } = status;
   /** @param {number} count */
   const figure = (count) => queueFigure(status, count);
   const last = lastDroppedAt && make('span.soft', ' · ', pieces('output.last_dropped', { time: when(lastDroppedAt) }));
+  const href = link('alarms', { registryId: spaceId, name });
+  const active = alarm && make('a', { href }, number(status.activeAlarms));
   return make(
     'section.card',
     make('h2', t('status')),
     facts([
       [t('partitions.condition'), stateOf(status)],
       [t('output.problem'), problem],
+      [t('alarm.active'), active],
       [t('queue.accepted'), status.accepted === undefined ? undefined : figure(status.accepted)],
       [t('output.processed'), status.processed === undefined ? undefined : figure(status.processed)],
       [t('output.waiting'), [figure(waiting), waiting > 0 && make('span.soft', ' · ', bytes(waitingBytes))]],
@@ -180,7 +184,7 @@ function actions(latest, refresh, outcome) {
   const node = make(
     'div.actions',
     skip,
-    button(t('output.test'), () => testOutput(latest())),
+    !latest().alarm && button(t('output.test'), () => testOutput(latest())),
     button(t('output.preview'), () => previewOutput(latest())),
     button(t('edit'), () => go(`outputs/${latest().spaceId}/${latest().name}`, { edit: '1' })),
     toggle,
@@ -201,7 +205,7 @@ function actions(latest, refresh, outcome) {
  * @param {Refresh} refresh
  */
 function remove(latest, refresh) {
-  const { name, status } = latest();
+  const { name, status, alarm } = latest();
   /** @param {boolean} discard */
   const erase = async (discard) => {
     await change('DELETE', outputPath(latest()), undefined, { discard });
@@ -219,6 +223,7 @@ function remove(latest, refresh) {
       await refresh();
       askToDiscard();
     });
-  if (status.waiting > 0 || status.dead > 0 || status.silentPartitions.length > 0) askToDiscard();
-  else ask({ title: t('delete.title', { name }), text: t('output.delete_text'), action: t('delete'), act });
+  const text = t(alarm ? 'alarm.delete_text' : 'output.delete_text');
+  if (!alarm && (status.waiting > 0 || status.dead > 0 || status.silentPartitions.length > 0)) askToDiscard();
+  else ask({ title: t('delete.title', { name }), text, action: t('delete'), act });
 }

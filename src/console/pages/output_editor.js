@@ -9,7 +9,7 @@ import { folderLine, nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, mistake } from '../parts/form.js';
 import { outputForm, settingsOf } from '../parts/output_form.js';
 import { outputSample } from '../parts/output_sample.js';
-import { nodeRow, previewResult } from '../parts/output_trials.js';
+import { nodeRow, previewResult, requestPreview } from '../parts/output_trials.js';
 import { OUTPUTS_PATH, outputPath, spaceOf } from '../parts/outputs.js';
 import { empty } from '../parts/table.js';
 import { go } from '../router.js';
@@ -32,12 +32,13 @@ export async function outputEditor({ id, name, query, signal }) {
     setPageFolder(folderOf(id), signal);
     /** @type {IdentityInputs} */
     const inputs = { nodes: [], read: () => stored };
-    return make('section', folderLine(), head, lead, editor(stored, inputs, everything, signal));
+    return make('section', folderLine(), head, lead, editor(stored, inputs, everything, null, signal));
   }
   const all = [...registries, ...brokers].filter((space) => mayEdit(space.id));
   if (all.length === 0) return make('section', head, empty(t('messages.no_space'), t('editor.no_space')));
   const preferred = mayEdit(query.get('space')) ? query.get('space') : null;
-  return make('section', head, editor(undefined, identityInputs(all, preferred), everything, signal));
+  const identity = identityInputs(all, preferred);
+  return make('section', head, editor(undefined, identity, everything, query.get('target'), signal));
 }
 
 /**
@@ -74,10 +75,10 @@ async function checkUnchanged({ spaceId, name }, stored) {
  * @param {Output | undefined} stored
  * @param {IdentityInputs} identity
  * @param {(spaceId: string) => string[]} everything the filters to capture with if the output has none
+ * @param {string | null} preferredKind the target that a new output starts with
  * @param {AbortSignal} signal
  */
-function editor(stored, identity, everything, signal) {
-  const settings = outputForm(settingsOf(stored ?? {}));
+function editor(stored, identity, everything, preferredKind, signal) {
   const previewed = make('div.stack', { role: 'status' });
   const tested = make('div', { role: 'status' });
   const path = () => outputPath({ spaceId: identity.read().spaceId, name: identity.read().name || 'draft' });
@@ -90,8 +91,8 @@ function editor(stored, identity, everything, signal) {
   };
   const preview = async () => {
     fill(previewed);
-    const request = { ...sample.read(), output: await settings.readForPreview() };
-    fill(previewed, previewResult(await trial(`${path()}:preview`, request)));
+    const output = await settings.readForPreview();
+    fill(previewed, previewResult(await requestPreview(path(), { ...sample.read(), output }, 'alarm' in output)));
   };
   const test = async () => {
     const draft = await settings.read();
@@ -123,9 +124,13 @@ function editor(stored, identity, everything, signal) {
   const sample = outputSample(source, submitting(preview), signal);
   const previewHint = make('p.hint', t('output.preview_text'));
   const testButton = make('button.button', { onclick: submitting(test) }, t('editor.test'));
+  const settings = outputForm(settingsOf(stored ?? {}), preferredKind, (isAlarm) => {
+    testButton.hidden = isAlarm;
+    sample.sequenceNode.hidden = !isAlarm;
+  });
   // A result is removed as soon as the settings that it is about change.
-  const messages = make('section.card', { oninput: () => [previewed, tested].forEach((result) => fill(result)) });
-  const target = make('section.card', { oninput: () => fill(tested) });
+  const oninput = () => [previewed, tested].forEach((result) => fill(result));
+  const [messages, target] = [make('section.card', { oninput }), make('section.card', { oninput })];
   const columns = make(
     'div.columns.output.editor',
     fill(messages, make('h2', t('editor.messages')), identity.nodes, settings.messages),

@@ -67,7 +67,7 @@ function nothing(isOneSpace) {
  * @param {Output} output
  * @returns {[string, string]}
  */
-function targetOf({ http, postgres, influx, kafka, mqtt, child, republish }) {
+function targetOf({ http, postgres, influx, kafka, mqtt, child, republish, alarm }) {
   /** @param {string} url */
   const short = (url) => url.replace(/^\w+:\/\//, '');
   if (http) return ['HTTP', short(http.url)];
@@ -75,6 +75,7 @@ function targetOf({ http, postgres, influx, kafka, mqtt, child, republish }) {
   if (influx) return ['InfluxDB', short(influx.url)];
   if (kafka) return ['Kafka', kafka.topic];
   if (republish) return [t('output.republish'), republish.topic];
+  if (alarm) return [t('alarm'), alarm.raise];
   if (child) return [t('output.child'), `${child.topic} · ${child.via}`];
   return mqtt ? ['MQTT', short(mqtt.url)] : ['–', ''];
 }

@@ -9,6 +9,7 @@ import { byName, flow, isServing, troubles } from '../health.js';
 import { language, pieces, t } from '../i18n.js';
 import { loadSpaceFolders, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
+import { activeAlarms } from '../parts/alarms.js';
 import { SOON_S } from '../parts/certificate_facts.js';
 import { sparkline } from '../parts/chart.js';
 import { consequenceList } from '../parts/consequences.js';
@@ -64,7 +65,8 @@ export async function overview({ signal }) {
     };
     keepingFocus(draw);
   };
-  const [lost, refused, ends] = await Promise.all([
+  const [alarms, lost, refused, ends] = await Promise.all([
+    section(activeAlarms(signal)),
     section(recentlyLost(signal)),
     maySeeCluster() && section(lastRefused(signal)),
     section(endingSoon(signal)),
@@ -77,7 +79,8 @@ export async function overview({ signal }) {
   poll(FIGURES_EVERY_S, signal, look);
   freshness.addEventListener('outdated', () => keepingFocus(draw), { signal });
   const charts = historyCharts({}, signal);
-  return make('section', heading, lead, attention, warnings, figures, charts, make('div.columns', ends, lost, refused));
+  const lists = make('div.columns', ends, lost, refused);
+  return make('section', heading, lead, attention, warnings, alarms, figures, charts, lists);
 }
 
 /** How many there are and how many are online; with a role in some folders only, of the devices there. */

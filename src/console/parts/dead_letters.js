@@ -27,10 +27,11 @@ const button = (text, onclick, key) => make('button.button.small', { onclick, 'd
  * The card, and the function that tells it how many there are. The letters themselves are read only when somebody asks,
  * as the messages of a queue are, and then stay still.
  * @param {string} outputPath
+ * @param {boolean} canRetry false for an alarm rule, in which an old message would revert the state
  * @param {import('./queues.js').Refresh} refresh reads the status of the output anew
  * @param {AbortSignal} signal
  */
-export function deadLetters(outputPath, refresh, signal) {
+export function deadLetters(outputPath, canRetry, refresh, signal) {
   const path = `${outputPath}/deadLetters`;
   const [summary, list, outcome] = [make('p.soft'), make('div'), make('div', { role: 'status' })];
   const heading = make('h2', { tabindex: '-1' }, t('dead'));
@@ -52,7 +53,7 @@ export function deadLetters(outputPath, refresh, signal) {
     // The last letters of the last page are gone.
     if (!page.deadLetters.length && !page.nextPageToken && wanted.length > 1) return show(wanted.slice(0, -1));
     trail = wanted;
-    const rows = page.deadLetters.map((letter) => letterRow(letter, retry, askToDelete));
+    const rows = page.deadLetters.map((letter) => letterRow(letter, canRetry ? retry : undefined, askToDelete));
     const pages = pager(trail, page.nextPageToken, turn);
     const age = ageNote(() => turn(trail));
     keepingFocus(() => fill(list, rows.length > 0 && make('ol.rows.letters', rows), pages, age));
@@ -98,7 +99,7 @@ export function deadLetters(outputPath, refresh, signal) {
   const buttons = make(
     'div.actions',
     button(t('queue.peek'), () => turn([''])),
-    mayEdit() && button(t('dead.retry_all'), askToRetry),
+    mayEdit() && canRetry && button(t('dead.retry_all'), askToRetry),
     mayEdit() && button(t('dead.delete_all'), () => askToDelete([])),
   );
   /** @type {(count: number, isComplete: boolean) => void} */
@@ -133,7 +134,7 @@ function pager(trail, next, turn) {
 
 /**
  * @param {DeadLetter} letter
- * @param {(id: string) => (event: MouseEvent) => void} retry makes the click handler
+ * @param {((id: string) => (event: MouseEvent) => void) | undefined} retry makes the click handler
  * @param {(ids: string[]) => void} askToDelete
  */
 function letterRow({ id, message, error, time }, retry, askToDelete) {
@@ -145,7 +146,7 @@ function letterRow({ id, message, error, time }, retry, askToDelete) {
     mayEdit() &&
       make(
         'div.actions',
-        button(t('dead.retry'), retry(id), id),
+        retry && button(t('dead.retry'), retry(id), id),
         button(t('delete'), () => askToDelete([id]), id),
       ),
   );

@@ -5,6 +5,7 @@ import { drawing } from '../dom.js';
 const PATHS = {
   overview: 'M4 13h6V4H4zM14 20h6v-9h-6zM4 20h6v-3H4zM14 7h6V4h-6z',
   devices: 'M7 3h10v18H7zM10.500 17.500h3',
+  alarms: 'M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 20h4',
   rollouts: 'M4 20v-4h4v4zM10 20v-9h4v9zM16 20V4h4v16z',
   registries: 'M4 5h16v5H4zM4 14h16v5H4zM8 7.500h.01M8 16.500h.01',
   brokers: 'M12 5v5M12 14v5M5 12h5M14 12h5M12 3a2 2 0 1 0 0 .01M12 10a2 2 0 1 0 0 4 2 2 0 0 0 0-4M3 12h.01M21 12h.01',

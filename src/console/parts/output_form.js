@@ -121,7 +121,31 @@ function targetInputs(inputs) {
       inputs.text('republish.payload', payload, 1),
       inputs.checkbox('republish.retain', { label: t('editor.retain'), hint: t('editor.retain_hint') }),
     ],
+    alarm: alarmInputs(inputs),
   };
+}
+
+/** @param {Inputs} inputs */
+function alarmInputs(inputs) {
+  const raise = { label: t('alarm.raise_when'), hint: t('alarm.raise_hint'), example: 'json.celsius > 80' };
+  const clear = { label: t('alarm.clear_when'), hint: t('alarm.clear_hint'), example: 'json.celsius < 75' };
+  return [
+    inputs.text('alarm.raise', raise, 1),
+    inputs.text('alarm.clear', clear, 1),
+    inputs.text('alarm.for', { label: t('alarm.for'), hint: t('alarm.for_hint'), example: '2m' }),
+    inputs.select('alarm.severity', { label: t('alarm.severity') }, ['info', 'warning', 'critical']),
+  ];
+}
+
+/**
+ * The targets that an output can get. A stored output cannot become an alarm rule, or stop being one.
+ * @param {Settings} stored
+ * @returns {Record<string, string>}
+ */
+function targetKinds(stored) {
+  const [sending, alarm] = [{ ...TARGETS, child: t('output.child'), republish: t('output.republish') }, t('alarm')];
+  if ('alarm' in stored) return { alarm };
+  return Object.keys(sending).some((key) => key in stored) ? sending : { ...sending, alarm };
 }
 
 /** @param {Settings} remaining */
@@ -147,26 +171,35 @@ function otherSettings(remaining) {
 /** @param {Input[]} inputs */
 const nodesOf = (inputs) => inputs.map(({ node }) => node);
 
-/** @param {Settings} stored empty for a new output */
-export function outputForm(stored) {
+/**
+ * @param {Settings} stored empty for a new output
+ * @param {string | null} preferredKind the target that a new output starts with
+ * @param {(isAlarm: boolean) => void} onKind called now, and whenever the user chooses another target
+ */
+export function outputForm(stored, preferredKind, onKind) {
   const inputs = new Inputs(stored);
   const topics = inputs.lines('topics', { label: t('editor.topics'), hint: t('editor.topics_hint') });
-  const messages = [
-    topics,
-    inputs.decode(),
-    inputs.text('when', { label: t('editor.when'), example: 'json.temperature > 30' }, 1),
-    inputs.text('each', { label: t('editor.each'), example: 'json.samples' }, 1),
-    inputs.fields(),
-  ];
+  const when = inputs.text('when', { label: t('editor.when'), example: 'json.temperature > 30' }, 1);
+  const each = inputs.text('each', { label: t('editor.each'), example: 'json.samples' }, 1);
+  const fields = inputs.fields();
+  const messages = [topics, inputs.decode(), when, each, fields];
   const targets = targetInputs(inputs);
   const other = otherSettings(inputs.remaining);
   const targetNodes = make('div.stack');
-  const showTarget = () => fill(targetNodes, nodesOf(targets[kind.value]));
-  const kinds = { ...TARGETS, child: t('output.child'), republish: t('output.republish') };
+  const showTarget = () => {
+    const isAlarm = kind.value === 'alarm';
+    fill(targetNodes, nodesOf(targets[kind.value]));
+    each.node.hidden = isAlarm;
+    topics.node.querySelector('.hint').textContent = t(isAlarm ? 'alarm.topics_hint' : 'editor.topics_hint');
+    fields.node.querySelector('.hint').textContent = t(isAlarm ? 'alarm.fields_hint' : 'editor.fields_hint');
+    onKind(isAlarm);
+  };
+  const kinds = targetKinds(stored);
   const storedKind = Object.keys(kinds).find((key) => key in stored);
-  const kind = choice(Object.entries(kinds), storedKind ?? 'http', { onchange: showTarget });
+  const firstKind = storedKind ?? (Object.hasOwn(kinds, preferredKind) ? preferredKind : 'http');
+  const kind = choice(Object.entries(kinds), firstKind, { onchange: showTarget });
   showTarget();
-  const visible = () => [...messages, ...targets[kind.value]];
+  const visible = () => [...messages.filter(({ node }) => !node.hidden), ...targets[kind.value]];
 
   const read = async () => {
     const settings = other.read();
@@ -199,7 +232,7 @@ export function outputForm(stored) {
     if (!input) return violation.field === kind.value ? { ...violation, field: 'target' } : violation;
     const description = input.path === violation.field ? violation.description : message;
     // The server names only the first secret that a new address needs again.
-    const meant = input.isKept?.() ? visible().filter((each) => each.isKept?.()) : [input];
+    const meant = input.isKept?.() ? visible().filter(({ isKept }) => isKept?.()) : [input];
     return meant.map(({ path }) => ({ field: inputName(path), description }));
   };
 

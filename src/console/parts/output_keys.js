@@ -11,7 +11,7 @@ const NO_KEYS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status', 'd
 /** The way of a message through the output. The API has them by the alphabet; those that are not named here follow. */
 const ORDER = [
   'topics', 'stream', 'decode', 'when', 'each', 'fields', 'format', 'http', 'postgres', 'influx', 'kafka', 'mqtt',
-  'child', 'republish',
+  'child', 'republish', 'alarm',
 ];
 /** Maps whose names the user has chosen. */
 const FREE_NAMES = /(^|\.)(fields|headers|require|labels_from|grants)$/;

@@ -5,6 +5,7 @@ import { decoded, encodedText, sizeOf, textOf } from '../bytes.js';
 import { fill, make } from '../dom.js';
 import { bytes } from '../format.js';
 import { t } from '../i18n.js';
+import { sequenceInput } from './alarm_preview.js';
 import { field } from './form.js';
 import { failure } from './notice.js';
 
@@ -59,6 +60,7 @@ export function outputSample(source, preview, signal) {
     payload.placeholder = '';
   };
   const payload = make('textarea', { rows: 4, spellcheck: 'false', oninput });
+  const sequence = sequenceInput();
 
   /** @param {Captured} message */
   const use = (message) => {
@@ -93,6 +95,7 @@ export function outputSample(source, preview, signal) {
     field({ label: t('topic'), name: 'topic', hint: t('output.preview_topic'), control: topic }),
     field({ label: t('publisher'), name: 'publisher', hint: t('publisher.hint'), control: publisher }),
     field({ label: t('payload'), name: 'payload', control: payload }),
+    sequence.node,
     make('div.actions.start', button, make('button.button', { onclick: preview }, t('editor.preview'))),
     status,
   ];
@@ -100,10 +103,10 @@ export function outputSample(source, preview, signal) {
     topic: topic.value,
     publisher: publisher.value.trim(),
     clientId: captured?.clientId,
-    payload: captured?.payload ?? encodedText(payload.value),
+    ...sequence.orPayload(captured?.payload ?? encodedText(payload.value)),
     userProperties: captured?.userProperties,
     contentType: captured?.contentType,
     retained: captured?.retain,
   });
-  return { nodes, read };
+  return { nodes, read, sequenceNode: sequence.node };
 }

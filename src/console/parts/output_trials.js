@@ -1,9 +1,12 @@
 // Two ways to try an output without sending anything: whether its target is ready, and what it makes of a message.
 
-import { trial } from '../api.js';
+import { exchange, trial } from '../api.js';
 import { encodedText } from '../bytes.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { parse } from '../json.js';
+import { changeList, sequenceInput } from './alarm_preview.js';
+import { fieldsText } from './alarms.js';
 import { openDialog } from './dialog.js';
 import { field, form } from './form.js';
 import { failure } from './notice.js';
@@ -17,6 +20,7 @@ import { outputPath } from './outputs.js';
  * @property {string[]} records
  * @property {Child[]} [children]
  * @property {string[]} [topics]
+ * @property {import('./alarm_preview.js').AlarmChange[]} [changes] only for an alarm rule
  * @property {string[]} [settingWarnings]
  * @property {string} skipped
  * @property {string} error
@@ -48,14 +52,33 @@ export function nodeRow({ node, ok, step, problem }) {
  */
 const exampleOf = (filter) => filter.replace(/\/#$/, '').replace(/[+#]/g, 'example');
 
+/**
+ * Requests a preview. The numbers in the fields of alarms keep their digits.
+ * @param {string} path of the output
+ * @param {object} body
+ * @param {boolean} isAlarm
+ * @returns {Promise<Preview>}
+ */
+export async function requestPreview(path, body, isAlarm) {
+  const text = await exchange('POST', `${path}:preview`, { body });
+  const { changes, ...preview } = JSON.parse(text);
+  if (!isAlarm) return preview;
+  const exact = parse(text).get('changes');
+  /** @type {(change: object, index: number) => object} */
+  const withValues = (change, index) => ({ ...change, values: fieldsText(exact[index].get('fields')) });
+  return { ...preview, changes: changes.map(withValues) };
+}
+
 /** @param {Output} output */
 export function previewOutput(output) {
   const place = make('div.stack', { role: 'status' });
+  const [sequence, isAlarm] = [sequenceInput(), Boolean(output.alarm)];
+  sequence.node.hidden = !isAlarm;
   /** @param {{topic: string, publisher: string, payload: string}} values */
   const act = async ({ topic, publisher, payload }) => {
     place.replaceChildren();
-    const message = { topic, publisher: publisher.trim(), payload: encodedText(payload) };
-    fill(place, previewResult(await trial(`${outputPath(output)}:preview`, message)));
+    const message = { topic, publisher: publisher.trim(), ...sequence.orPayload(encodedText(payload)) };
+    fill(place, previewResult(await requestPreview(outputPath(output), message, isAlarm)));
   };
   const topic = make('input', {
     type: 'text',
@@ -66,10 +89,11 @@ export function previewOutput(output) {
   });
   const payload = make('textarea', { rows: '4', spellcheck: 'false', placeholder: '{"temperature": 21.5}' });
   const question = form(
-    { action: t('output.preview_show'), act, cancel: undefined },
+    { action: t(isAlarm ? 'editor.preview' : 'output.preview_show'), act, cancel: undefined },
     field({ label: t('topic'), name: 'topic', hint: t('output.preview_topic'), control: topic }),
     field({ label: t('publisher'), name: 'publisher', hint: t('publisher.hint') }),
     field({ label: t('payload'), name: 'payload', hint: undefined, control: payload }),
+    sequence.node,
   );
   const content = make('div.stack.output', make('p.soft', t('output.preview_text')), question, place);
   openDialog(t('output.preview_title', { name: output.name }), () => content, { wide: true });
@@ -85,10 +109,13 @@ const childLine = ({ name, ignored }) =>
  * Records are shown as they are: laying JSON out anew would round its large integers.
  * @param {Preview} preview
  */
-export const previewResult = ({ records, children = [], topics = [], settingWarnings, skipped, error, missingKeys }) => [
+export const previewResult = ({
+  records, children = [], topics = [], changes, settingWarnings, skipped, error, missingKeys,
+}) => [
   settingWarnings?.map((warning) => make('p.warning', warning)),
   error && make('p.failure', t('output.preview_dead', { error })),
   skipped && make('p.warning', t('output.preview_skipped', { reason: skipped })),
+  changes && changeList(changes),
   records.length > 0 && make('p.strong', t('output.records', { n: records.length })),
   records.slice(0, RECORDS_SHOWN).flatMap((record, index) => [
     children[index] && childLine(children[index]),

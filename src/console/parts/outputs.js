@@ -34,6 +34,7 @@ import { silence } from './queues.js';
  * @property {string[]} [settingWarnings]
  * @property {{name: string, reason: string, publisherId: string, time: string}[]} [ignoredNames]
  * @property {number} [unroutable]
+ * @property {number} [activeAlarms]
  * @property {number[]} silentPartitions
  * @property {string[]} silentNodes
  */
@@ -54,6 +55,7 @@ import { silence } from './queues.js';
  * @property {{url: string}} [mqtt]
  * @property {{topic: string, via: string}} [child]
  * @property {{topic: string}} [republish]
+ * @property {{raise: string}} [alarm]
  */
 
 /** @typedef {{registryId: string, registryName: string, stream: string}} UnservedExport */

@@ -32,6 +32,7 @@ function pages() {
     '': [['', 'overview', true]],
     fleet: [
       ['devices', 'devices', true],
+      ['alarms', 'alarms', true],
       ['rollouts', 'rollouts', mayReadMessagesInAnyFolder()],
       ['registries', 'registries', true],
       ['brokers', 'brokers', true],
