@@ -100,7 +100,7 @@ pub fn for_single_node(site: &DemoSite, fleet: &DemoFleet, update: &FirmwareRoll
         "\nThe node stays up until Ctrl-C. Try in other terminals:\n{preparation}\
          \n  # the backend subscribes to the telemetry of all devices\n  \
          mosquitto_sub {server} -u {registry} -P '{registry_password}' -q 1 -v -t '$devices/+/events/#'\n\
-         \n  # the thermometer sends telemetry\n  \
+         \n  # the thermometer sends telemetry; a value above 35 raises an alarm\n  \
          mosquitto_pub {server} --cert {certificate} --key {key} -q 1 -t '$devices/{thermometer}/events/temperature' -m 23.5\n\
          \n  # the valve waits for commands\n  \
          mosquitto_sub {server} -u {valve} -P '{valve_password}' -q 1 -v -t '$me/device/commands/#'\n\
@@ -121,6 +121,7 @@ pub fn for_single_node(site: &DemoSite, fleet: &DemoFleet, update: &FirmwareRoll
          \n  # the management API\n  \
          {rookery} device find --where 'state.temperature > 22' {node}\n  \
          {rookery} device find --where silent {node}\n  \
+         {rookery} alarm list {node}\n  \
          {rookery} device list {node}\n"
     )
 }

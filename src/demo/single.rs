@@ -15,7 +15,8 @@ use crate::app::{self, RunningNode, Signals};
 use crate::config::{Config, Flags, Problems, Sources, load};
 
 const INTRODUCTION: &str = "This demo runs a broker and a simulated greenhouse. Devices send telemetry,\n\
-    receive commands and configs, and get a firmware update that stops when it fails.";
+    raise an alarm, receive commands and configs, and get a firmware update that\n\
+    stops when it fails.";
 
 /// Runs the demo with its data in `directory`.
 pub async fn run(arguments: &DemoArguments, directory: &Path, mut signals: Signals) -> Result<(), DemoError> {

@@ -19,7 +19,7 @@ use super::site::DemoSite;
 use super::story::WAIT_MAX;
 use super::{DemoError, say};
 
-const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
+pub const OUTPUTS: &str = "rookery.outputs.v1.OutputService";
 const TOPICS: &str = "$devices/+/events/temperature";
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 

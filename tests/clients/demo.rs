@@ -125,6 +125,8 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     assert!(text.contains("$devices/thermometer/events/temperature  21.5"), "{text}");
     assert!(text.contains("$me/device/commands/open  40"), "{text}");
     assert!(text.contains(r#"{"device":"thermometer","reading":21.5}"#), "{text}");
+    assert!(text.contains(r#"too-hot raised  {"celsius":36}"#), "{text}");
+    assert!(text.contains(r#"too-hot cleared  {"celsius":28}"#), "{text}");
     assert!(text.contains("5 of 6 lamps never received the update"), "{text}");
     assert!(text.contains("6 of 6 lamps run 2.1"), "{text}");
 }

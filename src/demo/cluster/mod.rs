@@ -27,8 +27,9 @@ use super::tour::{self, TourOutcome};
 use super::webhook::Webhook;
 use super::{DemoError, hints, say};
 
-const INTRODUCTION: &str = "This demo runs a cluster and a simulated greenhouse: telemetry, commands and a\n\
-    firmware update. It then kills the leader under load, and counts the lost messages.";
+const INTRODUCTION: &str = "This demo runs a cluster and a simulated greenhouse: telemetry, an alarm,\n\
+    commands and a firmware update. It then kills the leader under load, and counts\n\
+    the lost messages.";
 
 /// Runs the demo with its data in `directory`. Dropping the future kills the nodes.
 pub async fn run(arguments: &DemoArguments, directory: &Path) -> Result<(), DemoError> {
