@@ -126,6 +126,7 @@ cases!(bridge_filters in bridge_filters { widened_filter(mosquitto) });
 cases!(children in children { who_may_report, bad_records_and_backlogs, backlogs_over_the_quota });
 cases!(merging in merging { partial_reports, ignored_names, renamed_child });
 cases!(republish in republish { topics_and_loops, configs, unroutable_records, deleted_devices });
+cases!(alarms in alarms { contract });
 cases!(gateway_recipes in gateway_recipes { as_printed, retained_copies });
 
 cases!(recipes in recipes {

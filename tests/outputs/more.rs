@@ -47,4 +47,13 @@ cases!(children in children { what_operators_see, records_share_commits });
 cases!(merging in merging { two_gateways_while_leaders_die, merged_states_share_commits });
 cases!(republish in republish { settings_and_warnings, addressee, in_a_broker_namespace, exported_by_the_previous_cli });
 cases!(gateway_recipes in gateway_recipes { real_zigbee2mqtt, real_zigbee2mqtt_configs });
+cases!(alarms in alarms_in_operation {
+    recipes,
+    clock_steps_and_downtime,
+    restore,
+    limits,
+    children_and_stored_states,
+    beside_the_previous_release,
+});
+cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian });
 cases!(editor in editor { child_target, republish_target });

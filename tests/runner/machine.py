@@ -43,6 +43,7 @@ TOOLS = {
     "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
     # Commands that the harness runs for every node.
     "server": Tool({"openssl": "openssl", "procps": "kill", "util-linux": "setpriv"}),
+    "alertmanager": Tool({"prometheus-alertmanager": "prometheus-alertmanager"}),
     "arm64": Tool(
         {
             "gcc-aarch64-linux-gnu": "aarch64-linux-gnu-gcc",

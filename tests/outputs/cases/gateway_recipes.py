@@ -110,11 +110,11 @@ def as_printed(stage):
     for topic, birth in births.items():
         host.until_heard(f"sparkplug/certificates/{topic}", birth)
 
-    preview, shown = recipe(node, "Raise an alert", "integrations/republish.md")
+    preview, shown = recipe(node, "Route by a label", "integrations/republish.md")
     same(shell(node, preview), shown)
-    display = log_in(stage, node, "display-1").subscribe("alerts/riga/#")
-    log_in(stage, node, "freezer-1").publish({"temperature": 4}, {"temperature": 31.5}, topic="$me/device/state")
-    display.until_got(b"31.5")
+    display = log_in(stage, node, "display-1").subscribe("sites/riga/#")
+    log_in(stage, node, "freezer-1").publish({"door": "open"}, {"temperature": -18.5}, topic="$me/device/state")
+    display.until_got(b"-18.5")
     recipe(node, "Keep presence topics", "integrations/republish.md")
     display.subscribe("presence/+")
     log_in(stage, node, "freezer-1")

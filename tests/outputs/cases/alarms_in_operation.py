@@ -1,0 +1,224 @@
+"""Alarms with other programs and releases, wrong clocks, restores and exhausted limits."""
+
+import json
+import os
+import pathlib
+import struct
+import textwrap
+import urllib.request
+
+from nodes import Node
+from plant import OUTPUTS, REGISTRY
+from receiver import Receiver
+from stage import HOST, Server, installed, listens, same, succeed, until
+
+from cases.alarms import ACKNOWLEDGED, OFF, ON, PENDING, RAISED, Site, rule, seconds
+from cases.children import Site as GatewaySite
+from cases.children import child
+from cases.gateway_recipes import blocks_of
+from cases.upgrade import HOLD_FORMAT, until_newest_format
+
+HOUR_S = 3600
+
+
+class SteppedNode(Node):
+    """A node whose clock the case sets."""
+
+    def __init__(self, stage):
+        library, self.clock = stage.folder / "machine.so", stage.folder / "clock"
+        source = pathlib.Path(__file__).parents[2] / "harness/src/machine.c"
+        succeed("cc", "-shared", "-fPIC", source, "-ldl", "-o", library)
+        self.clock.write_bytes(bytes(88))
+        super().__init__(stage, settings={"LD_PRELOAD": str(library), "MACHINE_CONTROL_FILE": str(self.clock)})
+
+    def set_clock(self, offset_s):
+        with self.clock.open("r+b") as file:
+            file.write(struct.pack("q", offset_s))
+
+
+def add_recipe(site, heading, url=None):
+    """Applies the output in a section of the manual, which must name no other address than `url`."""
+    [(_, output)] = blocks_of(heading, "devices/alarms.md")
+    if url:
+        output = output.replace("https://alerts.example.com", url)
+    assert output.count("://") == output.count(f"://{HOST}:"), output
+    fleet = "registries:\n  - name: plant\n    outputs:\n" + textwrap.indent(output, " " * 6)
+    site.node.run("apply", "-f", site.stage.file("recipe.yaml", fleet))
+
+
+def recipes(stage):
+    """The node's clock is ahead of Alertmanager's, so an alert that ended at the event's time would stay active."""
+    pager, chat, port = Receiver(stage), Receiver(stage), stage.port()
+    route = {"receiver": "pager", "group_by": ["..."], "group_wait": "0s", "group_interval": "1s"}
+    settings = {"route": route, "receivers": [{"name": "pager", "webhook_configs": [{"url": pager.url}]}]}
+    command = [installed("prometheus-alertmanager", "prometheus-alertmanager"), "--cluster.listen-address="]
+    command += [f"--config.file={stage.file('alertmanager.yaml', json.dumps(settings))}"]
+    command += [f"--storage.path={stage.folder / 'alerts'}", f"--web.listen-address={HOST}:{port}"]
+    alertmanager = Server(stage, "alertmanager", command)
+    alertmanager.start()
+    alertmanager.wait_until(lambda: listens(port))
+    node = SteppedNode(stage)
+    node.set_clock(6)
+    site = Site(stage, node.up())
+    site.set_rules(hot=rule("hot", {"severity": "critical"}))
+    stage.environment["CHAT_URL"] = chat.url
+    add_recipe(site, "Send alarms to Alertmanager", f"http://{HOST}:{port}")
+    add_recipe(site, "Post alarms to a chat")
+
+    def active():
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"http://{HOST}:{port}/api/v2/alerts") as response:
+            return [(it["labels"], it["annotations"]) for it in json.load(response)]
+
+    alert = ({"alertname": "hot", "device_id": "d1", "severity": "critical"}, {"device": "pump-1"})
+    for alarm in range(2):
+        site.evaluate("d1", "hot", *[ON] * 20)
+        pager.until_accepted(2 * alarm + 1)
+        same(site.change("acknowledge", "hot", "d1"), 1)
+        site.until_status("alertmanager", sent=3 * alarm + 2)
+        same(active(), [alert])
+        site.evaluate("d1", "hot", OFF)
+        pager.until_accepted(2 * alarm + 2)
+        same(active(), [])
+    same([it["status"] for it in pager.records()], ["firing", "resolved"] * 2)
+    same(chat.records(6), [{"text": f"pump-1: hot {state}"} for state in (RAISED, ACKNOWLEDGED, "cleared")] * 2)
+    site.until_status("alertmanager", sent=6, dead=0)
+
+
+def clock_steps_and_downtime(stage):
+    node = SteppedNode(stage)
+    site = Site(stage, node.up())
+    site.set_rules(slow=rule("slow", {"for": "1h"}), quick=rule("quick", {"for": "1s"}))
+    site.evaluate("d1", "slow", ON)
+    began = seconds(site.alarms("slow")["d1"]["startTime"])
+
+    def until_timers_ran(offset_s):
+        """Raises an alarm by a timer, once the node's time has the offset."""
+
+        def has_stepped():
+            site.evaluate("d2", "quick", OFF, ON)
+            return abs(seconds(site.alarms("quick")["d2"]["startTime"]) - began - offset_s) < HOUR_S / 2
+
+        until(has_stepped, f"the node's time has moved by {offset_s} s")
+        site.until_states("quick", d2=RAISED)
+        same(site.states("slow"), {"d1": PENDING})
+
+    node.set_clock(2 * HOUR_S)
+    until_timers_ran(2 * HOUR_S)
+    node.stop()
+    node.set_clock(5 * HOUR_S)
+    node.up()
+    site.clients = {}
+    until_timers_ran(5 * HOUR_S)
+
+    # The alarm's start is now a day ahead.
+    node.set_clock(-24 * HOUR_S)
+    until_timers_ran(-24 * HOUR_S)
+    site.set_rules(slow=rule("slow", {"for": "1s"}))
+    site.until_states("slow", d1=RAISED)
+
+
+def restore(stage):
+    site = Site(stage)
+    site.set_rules(hot=rule("hot", fields={"on": "json.on"}), door=rule("door", {"for": "1h"}))
+    for device, name in ("d1", "hot"), ("d2", "hot"), ("d1", "door"):
+        site.evaluate(device, name, ON)
+    site.change("acknowledge", "hot", "d2")
+    active, pending = site.alarms("hot"), site.alarms("door")["d1"]
+    site.node.run("backup", "create", "nightly.backup")
+    copy = Node(stage, "copy")
+    site.node.run("backup", "restore", "nightly.backup", "--to", copy.data)
+    site.node.stop()
+
+    site.node, site.clients = copy.up(), {}
+    site.listen()
+    same(site.alarms("hot"), active)
+    restarted = until(lambda: site.alarms("door")["d1"].get("startTime"), "the timer restarts")
+    assert seconds(restarted) > seconds(pending["startTime"]), (restarted, pending)
+    site.evaluate("d1", "hot", OFF)
+    site.events("hot", "d1", "condition")
+    site.set_rules(door=rule("door", {"for": "1s"}))
+    site.events("door", "d1", RAISED)
+
+
+def limits(stage):
+    site = Site(stage).listen()
+    node = site.node
+    site.set_rules(hot=rule("hot", fields={"note": "json.note"}), door=rule("door", {"for": "1h"}, queue={"age": "1s"}))
+
+    def stored_bytes():
+        return sum(it["used"] for it in node.json("usage") if it["resource"] == "stored_bytes")
+
+    before = stored_bytes()
+    site.evaluate("d1", "hot", ON | {"note": "x" * 500})
+    same(stored_bytes() - before, 300 + len('{"note":""}') + 500)
+    node.run("quota", "set", "default", "--stored-bytes", "1")
+    site.evaluate("d2", "hot", ON | {"note": "x" * 500})
+    same(site.events("hot", "d2", RAISED)[0]["fields"], {})
+
+    # The door closes, but that message is dropped.
+    site.evaluate("d1", "door", ON)
+    node.run("output", "pause", "door")
+    site.send("d1", "door", OFF)
+    site.until_status("door", waiting=0, dropped=1)
+    site.set_rules(door=rule("door", {"for": "1s"}))
+    node.run("output", "resume", "door")
+    site.events("door", "d1", RAISED)
+    assert "has dropped messages" in node.run("status", code=1)
+
+
+def children_and_stored_states(stage):
+    """A new rule does not evaluate the stored state, and the events of alarms raise no alarm."""
+    site = GatewaySite(stage)
+    report = [{"name": "lamp", "on": True}]
+    site.apply(out=child())
+    site.client().publish(report, topic="up/all")
+    site.until_status(waiting=0, sent=1)
+    site.apply(
+        out=child(),
+        lit=rule("", topics=["$devices/+/state"]),
+        echo=rule("", {"raise": "json.type == 'alarm'"}, topics=["$lifecycle/#"]),
+    )
+    same(site.node.json("alarm", "list"), [])
+    backend = site.connect(REGISTRY).subscribe("$lifecycle/+/alarm")
+    site.client().publish(report, topic="up/all")
+    until(backend.heard, "the child's alarm")
+    site.client("d2")
+    until(lambda: site.status("echo").get("skipped"), "the next lifecycle event is processed")
+    site.until_status("echo", waiting=0)
+    same([(it["name"], it["device_name"]) for it in site.node.json("alarm", "list")], [("lit", "lamp")])
+
+
+def beside_the_previous_release(stage):
+    node = Node(stage, settings={HOLD_FORMAT: "10"}).up()
+    site, current = Site(stage, node), stage.program
+    events = {"topics": ["$lifecycle/+/alarm"], "republish": {"topic": "'copy'"}}
+    rollout = {"name": "mute", "spec": {"where": '"hot" in alarms', "config": {"on": False}}}
+    for call in (
+        ("PUT", f"{OUTPUTS}/hot", rule("hot")),
+        ("PUT", f"{OUTPUTS}/events", events),
+        ("GET", "/rookery/v1/devices?where=size(alarms)%3E0"),
+        ("GET", "/rookery/v1/devices?countBy=alarms"),
+        ("POST", f"/rookery/v1/registries/{REGISTRY}/rollouts", rollout),
+    ):
+        answer = node.rest(*call)[1]
+        assert answer.get("code") == 9 and "format 11" in answer["message"], (call, answer)
+    assert "format 11" in node.run("apply", "-f", site.fleet(hot=rule("hot")), code=1)
+    same(node.json("alarm", "list"), [])
+    node.stop()
+    del node.environment[HOLD_FORMAT]
+    until_newest_format(node.up())
+    site.set_rules(hot=rule("hot", {"clear": "false"}))
+    site.evaluate("d1", "hot", ON)
+    stored = node.json("export")
+
+    # The previous CLI cannot write the target, so its export must fail to apply, instead of changing the rule.
+    stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
+    exported = stage.file("export.yaml", node.run("export"))
+    assert "hot" in node.run("output", "list") and "Active alarm: hot" in node.run("device", "why", "pump-1")
+    assert "alarm" in node.run("apply", "-f", site.fleet(**site.rules), "--prune", code=1)
+    node.run("apply", "-f", site.fleet())
+    for program in stage.program, current:
+        stage.program = program
+        assert "target" in node.run("apply", "-f", exported, "--prune", code=1)
+    same((node.json("export"), site.states("hot")), (stored, {"d1": RAISED}))
