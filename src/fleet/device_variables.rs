@@ -1,15 +1,19 @@
 //! The variables that search and rollout expressions read about a device.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 
 use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
+use rookery_engine::domain::json_scanner::json_members;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::features::FORMAT_10;
 use rookery_engine::store::{Feature, StoreError};
 use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
-use rookery_outputs::expression::{Expression, NoValue, PART_PREFIX, ROLLOUT_PREFIX, Variables};
+use rookery_outputs::expression::{
+    CONFIG_KEY_PREFIX, Expression, LABEL_PREFIX, NoValue, PART_PREFIX, ROLLOUT_PREFIX, STATE_KEY_PREFIX, Variables,
+};
 
 use super::twin::StoredTwin;
 
@@ -35,8 +39,17 @@ pub fn evaluate<T>(
     now: Timestamp,
     verdict: impl Fn(&mut Variables<'_>) -> Result<T, NoValue>,
 ) -> Result<T, NoValue> {
-    let source =
-        VariableSource { catalog, device, now, budget: Budget::default(), unreadable: OnceCell::new() };
+    let main_twin = OnceCell::new();
+    let source = VariableSource {
+        catalog,
+        device,
+        now,
+        budget: Budget::default(),
+        unreadable: OnceCell::new(),
+        main_twin: &main_twin,
+        config_members: OnceCell::new(),
+        state_members: OnceCell::new(),
+    };
     let read = |name: &str| source.variable(name);
     let mut variables = Variables::new(&read, &source.budget);
     // A device that has never reported has none of the keys.
@@ -51,6 +64,9 @@ pub fn evaluate<T>(
     }
 }
 
+/// The keys of a document and the text of their values, once it is scanned. `None` if it must be decoded as a whole.
+type ScannedMembers<'a> = OnceCell<Option<Vec<(Cow<'a, str>, &'a str)>>>;
+
 struct VariableSource<'a> {
     catalog: &'a Catalog,
     device: &'a Device,
@@ -58,48 +74,63 @@ struct VariableSource<'a> {
     budget: Budget,
     /// The error of the first document that cannot be read.
     unreadable: OnceCell<String>,
+    main_twin: &'a OnceCell<StoredTwin>,
+    config_members: ScannedMembers<'a>,
+    state_members: ScannedMembers<'a>,
 }
 
-impl VariableSource<'_> {
+impl<'a> VariableSource<'a> {
     fn variable(&self, name: &str) -> Result<Datum, NoValue> {
         let Self { catalog, device, now, budget, .. } = self;
+        if let Some(key) = name.strip_prefix(LABEL_PREFIX) {
+            let value = device.labels.get(key).ok_or_else(|| NoValue::MissingKey(key.into()))?;
+            return Ok(Datum::text(value, budget)?);
+        }
+        if let Some(key) = name.strip_prefix(CONFIG_KEY_PREFIX) {
+            return self.document_with(key, "config", self.twin().config.as_deref(), &self.config_members);
+        }
+        if let Some(key) = name.strip_prefix(STATE_KEY_PREFIX) {
+            return self.document_with(key, "state", self.twin().state.as_deref(), &self.state_members);
+        }
         if let Some(rollout) = name.strip_prefix(ROLLOUT_PREFIX) {
             let record = catalog
                 .rollout(&device.registry_id, rollout)
                 .and_then(|it| it.record_of(&device.id, device.created_at));
             return Ok(Datum::text(record.map_or("", |record| record.status.in_expressions()), budget)?);
         }
-        let twin =
-            || StoredTwin::read(catalog, device, name.strip_prefix(PART_PREFIX).unwrap_or_default(), *now);
         Ok(match name {
             "device" => Datum::object(
                 [
-                    ("id", Datum::text(device.id.as_str(), budget)?),
-                    ("name", Datum::text(&device.name, budget)?),
-                    ("type", Datum::text(device.device_type.as_str(), budget)?),
-                    ("labels", Datum::texts(device.labels.iter(), budget)?),
+                    ("id", self.variable("device.id")?),
+                    ("name", self.variable("device.name")?),
+                    ("type", self.variable("device.type")?),
+                    ("labels", self.variable("device.labels")?),
                 ],
                 budget,
             )?,
+            "device.id" => Datum::text(device.id.as_str(), budget)?,
+            "device.name" => Datum::text(&device.name, budget)?,
+            "device.type" => Datum::text(device.device_type.as_str(), budget)?,
+            "device.labels" => Datum::texts(device.labels.iter(), budget)?,
             "online" => Datum::Bool(catalog.online_since(device).is_some()),
             "offline_s" => Datum::unsigned(self.offline_s()),
             "last_report_s" => Datum::unsigned(self.last_report_s()),
             "silent" => Datum::Bool(catalog.is_silent(&device.id)),
             "alarms" => Datum::text_list(catalog.active_alarms_of(device).map(|it| it.name), budget)?,
             "disabled" => Datum::Bool(device.is_disabled),
-            "config" => self.document("config", twin().config.as_deref()),
-            "state" => self.document("state", twin().state.as_deref()),
-            "in_sync" => Datum::Bool(twin().is_in_sync()),
+            "config" => self.document("config", self.twin().config.as_deref()),
+            "state" => self.document("state", self.twin().state.as_deref()),
+            "in_sync" => Datum::Bool(self.twin().is_in_sync()),
             "certificate_expiring" => Datum::Bool(catalog.has_expiring_certificate(device, *now)),
             "certificate_expires_in_s" => match catalog.certificate_expiry(device) {
                 Some(expiry) => Datum::Int(expiry.remaining_s(*now)),
                 None => return Err(NoValue::MissingKey(name.into())),
             },
-            _ if !name.starts_with(PART_PREFIX) => {
-                return Err(NoValue::failed(format_args!("unknown variable {name}")));
-            }
-            _part => {
-                let twin = twin();
+            _ => {
+                let Some(part) = name.strip_prefix(PART_PREFIX) else {
+                    return Err(NoValue::failed(format_args!("unknown variable {name}")));
+                };
+                let twin = StoredTwin::read(catalog, device, part, *now);
                 let config = self.document("config", twin.config.as_deref());
                 let state = self.document("state", twin.state.as_deref());
                 Datum::object(
@@ -108,6 +139,28 @@ impl VariableSource<'_> {
                 )?
             }
         })
+    }
+
+    fn twin(&self) -> &'a StoredTwin {
+        self.main_twin.get_or_init(|| StoredTwin::read(self.catalog, self.device, "", self.now))
+    }
+
+    /// Like [`Self::document`], but decodes only one key.
+    fn document_with(
+        &self,
+        key: &str,
+        side: &str,
+        message: Option<&'a StoredMessage>,
+        members: &ScannedMembers<'a>,
+    ) -> Result<Datum, NoValue> {
+        let Some(members) = members.get_or_init(|| json_members(str::from_utf8(&message?.payload).ok()?))
+        else {
+            return Ok(self.document(side, message));
+        };
+        let text = members.iter().rfind(|member| member.0 == key).map(|member| member.1);
+        let value =
+            text.map(|text| PayloadDecoder::Json.decode(text.as_bytes(), &self.budget)).transpose()?;
+        Ok(Datum::object(value.map(|value| (key, value)), &self.budget)?)
     }
 
     /// The JSON object in a message, or null if there is none. An exceeded budget also fails the whole evaluation.

@@ -6,5 +6,7 @@
 //! Invariant: this module knows no API types, callers or status codes.
 
 pub mod device_variables;
+#[cfg(test)]
+mod device_variables_tests;
 pub mod rollouts;
 pub mod twin;

@@ -53,7 +53,10 @@ impl StoredTwin {
 
     /// Whether the state has every value of the config.
     pub fn is_in_sync(&self) -> bool {
-        document(self.config.as_ref())
-            .is_none_or(|config| difference(Some(&config), document(self.state.as_ref()).as_ref()).is_empty())
+        let Some(config) = &self.config else { return true };
+        // Firmware often reports a config exactly as it has received it.
+        self.state.as_ref().is_some_and(|state| state.payload == config.payload)
+            || document(Some(config))
+                .is_none_or(|config| config.is_met_by(&document(self.state.as_ref()).unwrap_or_default()))
     }
 }

@@ -23,4 +23,4 @@ mod survey;
 pub mod task;
 
 #[cfg(test)]
-mod tests;
+pub mod tests;

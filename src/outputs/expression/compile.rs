@@ -23,6 +23,13 @@ pub const STACK_BYTES: usize = 32 << 20;
 pub const PART_PREFIX: &str = "part ";
 /// `rollout("NAME")` reads the variable with this prefix and that name.
 pub const ROLLOUT_PREFIX: &str = "rollout ";
+/// In a search, `device.id` and the like are variables of that name, so that the whole `device` need not be built.
+/// `device.labels.KEY` reads the variable with this prefix and that key.
+pub const LABEL_PREFIX: &str = "label ";
+/// `config.KEY` and `state.KEY` select from the variable with such a prefix and that key. Its value is the document,
+/// which may lack all other keys.
+pub const CONFIG_KEY_PREFIX: &str = "config with ";
+pub const STATE_KEY_PREFIX: &str = "state with ";
 
 const MESSAGE_VARIABLES: &[&str] = &[
     "id",
@@ -259,10 +266,39 @@ impl Compiler {
             let access = Term::OptionalAccess(Box::new([operand, Term::Constant(Datum::Text(field))]));
             if select.test { Term::HasValue(Box::new(access)) } else { access }
         } else if select.test {
-            Term::Has(Box::new(operand), field.into())
+            Term::Has(Box::new(self.narrowed(operand, &field)), field.into())
+        } else if let Some(variable) = self.device_member(&operand, &field) {
+            variable
         } else {
-            Term::Select(Box::new(operand), field.into())
+            Term::Select(Box::new(self.narrowed(operand, &field)), field.into())
         })
+    }
+
+    /// The name of the variable, if this term of a search is one.
+    fn searched_variable<'a>(&self, term: &'a Term) -> Option<&'a str> {
+        match term {
+            Term::Variable(name) if self.vocabulary == Vocabulary::Device => Some(name.as_str()),
+            _ => None,
+        }
+    }
+
+    /// The variable for a key of `device` or of its labels.
+    fn device_member(&self, operand: &Term, key: &str) -> Option<Term> {
+        let name = match self.searched_variable(operand)? {
+            "device" if SEARCHED_DEVICE_KEYS.contains(&key) => format_smolstr!("device.{key}"),
+            "device.labels" => format_smolstr!("{LABEL_PREFIX}{key}"),
+            _ => return None,
+        };
+        Some(Term::Variable(name))
+    }
+
+    /// The operand from which only `key` is read.
+    fn narrowed(&self, operand: Term, key: &str) -> Term {
+        match self.searched_variable(&operand) {
+            Some("config") => Term::Variable(format_smolstr!("{CONFIG_KEY_PREFIX}{key}")),
+            Some("state") => Term::Variable(format_smolstr!("{STATE_KEY_PREFIX}{key}")),
+            _ => operand,
+        }
     }
 
     fn call(&mut self, node: &IdedExpr, call: &CallExpr) -> Result<Term, ExpressionError> {
@@ -271,7 +307,12 @@ impl Compiler {
         }
         let binary = BINARY_OPERATORS.iter().find(|operator| operator.name == call.func_name);
         Ok(match (call.func_name.as_str(), &call.args[..], binary) {
-            (_, [left, right], Some(operator)) => Term::Binary(operator, self.pair(left, right)?),
+            (_, [left, right], Some(operator)) => {
+                let operands = self.pair(left, right)?;
+                let key = string_literal(right).filter(|_| operator.is_index());
+                let member = key.and_then(|key| self.device_member(&operands[0], key));
+                member.unwrap_or(Term::Binary(operator, operands))
+            }
             (operators::CONDITIONAL, [condition, then, otherwise], _) => {
                 Term::Conditional(Box::new([self.term(condition)?, self.term(then)?, self.term(otherwise)?]))
             }

@@ -24,7 +24,9 @@ mod times;
 mod tree;
 
 pub(crate) use self::check::ExpressionFlaw;
-pub use self::compile::{PART_PREFIX, ROLLOUT_PREFIX, STACK_BYTES, Vocabulary};
+pub use self::compile::{
+    CONFIG_KEY_PREFIX, LABEL_PREFIX, PART_PREFIX, ROLLOUT_PREFIX, STACK_BYTES, STATE_KEY_PREFIX, Vocabulary,
+};
 pub use self::error::{ExpressionError, NoValue};
 pub use self::evaluate::Variables;
 pub(crate) use self::evaluate::device_variable;

@@ -2,18 +2,17 @@
 //!
 //! Strings and numbers keep their original text, so `30` never becomes `30.0` and large numbers lose no digits. This
 //! code runs only for reads and before a change is proposed: the replicated state machine never parses JSON.
+//!
+//! [`text`] reads and writes the JSON.
 
-use std::collections::BTreeMap;
-use std::fmt;
+mod text;
 
-use serde_json::value::RawValue;
+use smol_str::SmolStr;
 
 use super::address::DEVICES;
 use super::id::DeviceId;
+use super::json_scanner::DEPTH_MAX;
 use super::kind::Kind;
-
-/// Maximum nesting depth, which bounds stack use and the number of times that a byte is parsed.
-const DEPTH_MAX: usize = 64;
 
 /// The `config` or `state` topic of a twin. `part` may be empty.
 pub fn topic(device: &DeviceId, kind: Kind, part: &str) -> String {
@@ -38,87 +37,106 @@ pub enum TwinError {
     TooDeep,
 }
 
-/// A JSON object with sorted keys.
+/// A JSON object, sorted by key and without duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TwinDocument(BTreeMap<String, TwinValue>);
+pub struct TwinDocument(Vec<(SmolStr, TwinValue)>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum TwinValue {
     Object(TwinDocument),
     List(Vec<TwinValue>),
     /// The original JSON text.
-    Scalar(Box<str>),
+    Scalar(SmolStr),
 }
 
 impl TwinDocument {
-    /// Parses a payload.
-    ///
-    /// # Errors
-    /// [`TwinError`].
-    pub fn parse(bytes: &[u8]) -> Result<Self, TwinError> {
-        if bytes.ends_with(b"\0") {
-            return Err(TwinError::TrailingNul);
-        }
-        match TwinValue::read(serde_json::from_slice(bytes)?, 0)? {
-            TwinValue::Object(document) => Ok(document),
-            _ => Err(TwinError::NoObject),
-        }
-    }
-
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    fn position(&self, key: &str) -> Option<usize> {
+        self.0.binary_search_by(|(known, _)| known.as_str().cmp(key)).ok()
+    }
+
+    fn get(&self, key: &str) -> Option<&TwinValue> {
+        self.position(key).map(|position| &self.0[position].1)
+    }
+
+    /// Each key and value, with the value that `other` has for that key.
+    fn beside<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a SmolStr, &'a TwinValue, Option<&'a TwinValue>)> {
+        let mut rest = other.0.as_slice();
+        self.0.iter().map(move |(key, value)| {
+            while let Some(((other_key, other_value), later)) = rest.split_first() {
+                let order = other_key.cmp(key);
+                if order.is_gt() {
+                    break;
+                }
+                rest = later;
+                if order.is_eq() {
+                    return (key, value, Some(other_value));
+                }
+            }
+            (key, value, None)
+        })
+    }
+
     /// Applies a merge patch (RFC 7396).
     pub fn merge(&mut self, patch: &Self) {
+        let (mut added, mut removes_key) = (Vec::new(), false);
         for (key, value) in &patch.0 {
-            let new = match (value, self.0.remove(key)) {
-                (TwinValue::Scalar(text), _) if &**text == "null" => continue,
-                (TwinValue::Object(patch), known) => {
-                    let mut inner =
-                        if let Some(TwinValue::Object(it)) = known { it } else { Self::default() };
-                    inner.merge(patch);
-                    TwinValue::Object(inner)
+            match self.position(key) {
+                known if value.is_null() => removes_key |= known.is_some(),
+                Some(position) => self.0[position].1.merge(value),
+                None => {
+                    let mut new = TwinValue::Object(Self::default());
+                    new.merge(value);
+                    added.push((key.clone(), new));
                 }
-                _ => value.clone(),
-            };
-            self.0.insert(key.clone(), new);
+            }
+        }
+        if removes_key {
+            self.0.retain(|(key, _)| !patch.get(key).is_some_and(TwinValue::is_null));
+        }
+        if !added.is_empty() {
+            self.0.append(&mut added);
+            self.0.sort_by(|one, other| one.0.cmp(&other.0));
         }
     }
 
     /// Whether `state` has the values of this merge patch, and lacks the keys that the patch removes.
     pub fn is_applied_in(&self, state: &Self) -> bool {
-        self.0.iter().all(|(key, wanted)| match (wanted, state.0.get(key)) {
-            (TwinValue::Scalar(text), reported) if &**text == "null" => {
-                reported.is_none_or(|it| it == wanted)
-            }
+        self.beside(state).all(|(_, wanted, reported)| match (wanted, reported) {
+            _ if wanted.is_null() => reported.is_none_or(TwinValue::is_null),
             (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => wanted.is_applied_in(reported),
             (TwinValue::Object(wanted), None) => !wanted.is_empty() && wanted.is_applied_in(&Self::default()),
-            (_, reported) => reported.is_some_and(|reported| wanted.means(reported)),
+            _ => reported.is_some_and(|reported| wanted.means(reported)),
         })
     }
 
     /// Whether this merge patch removes a key that `config` has.
     pub fn removes_from(&self, config: &Self) -> bool {
-        self.0.iter().any(|(key, value)| match (value, config.0.get(key)) {
-            (TwinValue::Scalar(text), Some(_)) => &**text == "null",
+        self.beside(config).any(|(_, value, known)| match (value, known) {
+            (_, None) => false,
             (TwinValue::Object(patch), Some(TwinValue::Object(inner))) => patch.removes_from(inner),
             (TwinValue::Object(_), Some(_)) => true,
-            _ => false,
+            (_, Some(_)) => value.is_null(),
         })
     }
 
     /// Whether two merge patches give a key different values.
     pub fn contradicts(&self, other: &Self) -> bool {
-        self.0.iter().any(|(key, value)| match (value, other.0.get(key)) {
+        self.beside(other).any(|(_, value, other)| match (value, other) {
             (TwinValue::Object(one), Some(TwinValue::Object(other))) => one.contradicts(other),
-            (_, other) => other.is_some_and(|other| !value.means(other)),
+            _ => other.is_some_and(|other| !value.means(other)),
         })
     }
 
     /// Removes the keys of this merge patch that a `later` patch also sets or removes.
     pub fn remove_keys_of(&mut self, later: &Self) {
-        self.0.retain(|key, value| match (value, later.0.get(key)) {
+        self.0.retain_mut(|(key, value)| match (value, later.get(key)) {
             (TwinValue::Object(inner), Some(TwinValue::Object(later))) => {
                 inner.remove_keys_of(later);
                 !inner.is_empty()
@@ -130,8 +148,8 @@ impl TwinDocument {
     /// The values of this config that are missing or different in `state`.
     #[must_use]
     pub fn difference(&self, state: &Self) -> Self {
-        let differing = self.0.iter().filter_map(|(key, wanted)| {
-            let missing = match (wanted, state.0.get(key)) {
+        let differing = self.beside(state).filter_map(|(key, wanted, reported)| {
+            let missing = match (wanted, reported) {
                 (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => {
                     TwinValue::Object(Some(wanted.difference(reported)).filter(|it| !it.is_empty())?)
                 }
@@ -142,45 +160,55 @@ impl TwinDocument {
         });
         Self(differing.collect())
     }
+
+    /// Whether the [difference](Self::difference) is empty. Stops at the first one.
+    pub fn is_met_by(&self, state: &Self) -> bool {
+        self.beside(state).all(|(_, wanted, reported)| match (wanted, reported) {
+            (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => wanted.is_met_by(reported),
+            _ => reported.is_some_and(|reported| wanted.means(reported)),
+        })
+    }
 }
 
 impl TwinValue {
-    fn read(raw: &RawValue, depth: usize) -> Result<Self, TwinError> {
-        let (text, inner) = (raw.get(), |raw| Self::read(raw, depth + 1));
-        Ok(match text.as_bytes().first() {
-            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
-            Some(b'{') => {
-                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
-                let entries = entries.map(|(key, value)| Ok((key, inner(value)?)));
-                Self::Object(TwinDocument(entries.collect::<Result<_, TwinError>>()?))
+    fn is_null(&self) -> bool {
+        matches!(self, Self::Scalar(text) if text.as_str() == "null")
+    }
+
+    /// Applies the value that a merge patch has for this key, which is not null.
+    fn merge(&mut self, patch: &Self) {
+        match (&mut *self, patch) {
+            (Self::Object(document), Self::Object(patch)) => document.merge(patch),
+            (_, Self::Object(patch)) => {
+                let mut document = TwinDocument::default();
+                document.merge(patch);
+                *self = Self::Object(document);
             }
-            Some(b'[') => {
-                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
-                Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
-            }
-            _ => Self::Scalar(text.into()),
-        })
+            _ => *self = patch.clone(),
+        }
     }
 
     /// Whether two values are equal, ignoring differences in notation.
     fn means(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Object(TwinDocument(one)), Self::Object(TwinDocument(other))) => {
-                one.keys().eq(other.keys()) && one.values().zip(other.values()).all(|(a, b)| a.means(b))
+                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.0 == b.0 && a.1.means(&b.1))
             }
             (Self::List(one), Self::List(other)) => {
                 one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.means(b))
             }
-            (Self::Scalar(one), Self::Scalar(other)) => {
-                let text = |raw: &str| serde_json::from_str::<String>(raw).ok();
-                one == other
-                    || decimal(one).is_some_and(|one| Some(one) == decimal(other))
-                    || float(one).is_some_and(|one| Some(one) == float(other))
-                    || text(one).is_some_and(|one| Some(one) == text(other))
-            }
+            (Self::Scalar(one), Self::Scalar(other)) => is_same_scalar(one, other),
             _ => false,
         }
     }
+}
+
+fn is_same_scalar(one: &str, other: &str) -> bool {
+    let text = |raw: &str| serde_json::from_str::<String>(raw).ok();
+    one == other
+        || decimal(one).is_some_and(|one| Some(one) == decimal(other))
+        || float(one).is_some_and(|one| Some(one) == float(other))
+        || text(one).is_some_and(|one| Some(one) == text(other))
 }
 
 /// The bits of the 32-bit float in which firmware would store a fraction. `None` if that float has no fractional part,
@@ -207,33 +235,7 @@ fn decimal(text: &str) -> Option<(bool, String, i64)> {
     Some((unsigned.len() < text.len(), digits.to_owned(), power))
 }
 
-/// JSON without spaces.
-impl fmt::Display for TwinDocument {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("{")?;
-        for (place, (key, value)) in self.0.iter().enumerate() {
-            let (comma, key) = (if place > 0 { "," } else { "" }, serde_json::Value::from(key.as_str()));
-            write!(f, "{comma}{key}:{value}")?;
-        }
-        f.write_str("}")
-    }
-}
-
-impl fmt::Display for TwinValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Object(document) => document.fmt(f),
-            Self::Scalar(text) => f.write_str(text),
-            Self::List(items) => {
-                f.write_str("[")?;
-                for (place, item) in items.iter().enumerate() {
-                    write!(f, "{}{item}", if place > 0 { "," } else { "" })?;
-                }
-                f.write_str("]")
-            }
-        }
-    }
-}
-
+#[cfg(test)]
+mod reference_tests;
 #[cfg(test)]
 mod tests;

@@ -1,16 +1,18 @@
 //! A catalog and its leader, without threads, a log or a real clock.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
     Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
-    Outcome, Rejection, SpaceSettingsPatch, TopicAliases,
+    Outcome, Rejection, SetPermanent, SpaceSettingsPatch, TopicAliases,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::resolve::TopicOptions;
@@ -21,6 +23,7 @@ use rookery_engine::domain::rollout::spec::RolloutSpec;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::rollout_inbox::RolloutInbox;
 
+use super::devices::stored_message;
 use crate::fleet::rollouts::candidates::Candidates;
 use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::{PlanCache, RolloutPlan};
@@ -160,6 +163,13 @@ impl SimulatedCluster {
             topic_aliases: TopicAliases::new(),
             credentials: NewCredentials { password: Some(password), ..NewCredentials::default() },
         }));
+    }
+
+    /// Stores a device's config or state.
+    pub fn store(&mut self, device: &DeviceId, kind: Kind, payload: &str) {
+        let empty = stored_message(device, kind, &BTreeMap::new(), self.now);
+        self.apply(Command::SetPermanent(SetPermanent { payload: payload.to_owned().into(), ..empty }))
+            .unwrap();
     }
 
     pub fn rollout(&self, name: &str) -> Option<Arc<Rollout>> {

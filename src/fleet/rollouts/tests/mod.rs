@@ -10,7 +10,7 @@
 //! thresholds.
 
 mod checker;
-mod cluster;
+pub mod cluster;
 mod cost;
 mod devices;
 mod exposure;

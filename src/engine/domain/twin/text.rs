@@ -1,0 +1,128 @@
+//! Reads and writes the JSON of twin documents.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde_json::value::RawValue;
+use smol_str::SmolStr;
+
+use super::{TwinDocument, TwinError, TwinValue};
+use crate::domain::json_scanner::{DEPTH_MAX, JsonScanner, unescaped_length};
+
+impl TwinDocument {
+    /// Parses a payload.
+    ///
+    /// # Errors
+    /// [`TwinError`].
+    pub fn parse(bytes: &[u8]) -> Result<Self, TwinError> {
+        if bytes.ends_with(b"\0") {
+            return Err(TwinError::TrailingNul);
+        }
+        let scanned = str::from_utf8(bytes)
+            .ok()
+            .map(JsonScanner::new)
+            .and_then(|mut scanner| TwinValue::scan(&mut scanner).filter(|_| scanner.peek().is_none()));
+        let value = match scanned {
+            Some(value) => value,
+            None => TwinValue::read_by_level(serde_json::from_slice(bytes)?, 0)?,
+        };
+        match value {
+            TwinValue::Object(document) => Ok(document),
+            _ => Err(TwinError::NoObject),
+        }
+    }
+
+    /// If a key is repeated, its last value counts.
+    fn from_written_order(mut entries: Vec<(SmolStr, TwinValue)>) -> Self {
+        if !entries.is_sorted_by(|one, other| one.0 < other.0) {
+            entries.reverse();
+            entries.sort_by(|one, other| one.0.cmp(&other.0));
+            entries.dedup_by(|one, other| one.0 == other.0);
+        }
+        Self(entries)
+    }
+
+    fn write(&self, json: &mut String) {
+        json.push('{');
+        for (place, (key, value)) in self.0.iter().enumerate() {
+            if place > 0 {
+                json.push(',');
+            }
+            if unescaped_length(key.as_bytes()) == key.len() {
+                json.push('"');
+                json.push_str(key);
+                json.push('"');
+            } else {
+                json.push_str(&serde_json::Value::from(key.as_str()).to_string());
+            }
+            json.push(':');
+            value.write(json);
+        }
+        json.push('}');
+    }
+}
+
+impl TwinValue {
+    fn scan(scanner: &mut JsonScanner<'_>) -> Option<Self> {
+        Some(match scanner.peek()? {
+            b'{' => {
+                let mut entries = Vec::new();
+                scanner.object(|scanner, key| {
+                    entries.push((SmolStr::new(key.unescaped()?), Self::scan(scanner)?));
+                    Some(())
+                })?;
+                Self::Object(TwinDocument::from_written_order(entries))
+            }
+            b'[' => {
+                let mut items = Vec::new();
+                scanner.list(|scanner| Self::scan(scanner).map(|item| items.push(item)))?;
+                Self::List(items)
+            }
+            _ => Self::Scalar(scanner.scalar()?.into()),
+        })
+    }
+
+    /// Reads what the scanner declines, or finds its error. Parses each byte once for each level of nesting.
+    fn read_by_level(raw: &RawValue, depth: usize) -> Result<Self, TwinError> {
+        let (text, inner) = (raw.get(), |raw| Self::read_by_level(raw, depth + 1));
+        Ok(match text.as_bytes().first() {
+            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
+            Some(b'{') => {
+                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
+                let entries = entries.map(|(key, value)| Ok((SmolStr::new(key), inner(value)?)));
+                Self::Object(TwinDocument(entries.collect::<Result<_, TwinError>>()?))
+            }
+            Some(b'[') => {
+                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
+                Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
+            }
+            _ => Self::Scalar(text.into()),
+        })
+    }
+
+    fn write(&self, json: &mut String) {
+        match self {
+            Self::Object(document) => document.write(json),
+            Self::Scalar(text) => json.push_str(text),
+            Self::List(items) => {
+                json.push('[');
+                for (place, item) in items.iter().enumerate() {
+                    if place > 0 {
+                        json.push(',');
+                    }
+                    item.write(json);
+                }
+                json.push(']');
+            }
+        }
+    }
+}
+
+/// JSON without spaces.
+impl fmt::Display for TwinDocument {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut json = String::new();
+        self.write(&mut json);
+        f.write_str(&json)
+    }
+}
