@@ -3,26 +3,23 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rookery_engine::domain::json_scanner::is_common_json;
 use rookery_engine::domain::principal::{Principal, SpaceId};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::subject::{ReceiverProperties, RenderedMessage, device_of, user_properties};
-use crate::decode::Undecodable;
+use crate::decode::{PayloadDecoder, Undecodable};
 use crate::definition::keys::RecordFormat;
+
+/// Room for the other fields of a usual JSON record.
+const FIELDS_BYTES: usize = 384;
 
 #[derive(Serialize)]
 struct UserProperty<'a> {
     name: &'a str,
     value: &'a str,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum ShownPayload<'a> {
-    Json(Box<RawValue>),
-    Text(std::borrow::Cow<'a, str>),
 }
 
 #[derive(Serialize)]
@@ -32,8 +29,9 @@ enum SpaceField<'a> {
     BrokerId(&'a str),
 }
 
+/// The fields of a JSON record before its payload.
 #[derive(Serialize)]
-struct JsonRecord<'a> {
+struct LeadingFields<'a> {
     id: &'a str,
     time: String,
     topic: &'a str,
@@ -43,7 +41,11 @@ struct JsonRecord<'a> {
     device_name: &'a str,
     qos: u8,
     encoding: &'static str,
-    payload: ShownPayload<'a>,
+}
+
+/// The fields of a JSON record after its payload.
+#[derive(Serialize)]
+struct TrailingFields<'a> {
     user_properties: Vec<UserProperty<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<&'a str>,
@@ -56,6 +58,17 @@ struct JsonRecord<'a> {
 
 fn to_bytes(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("texts and numbers are JSON").into()
+}
+
+fn append(record: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(record, value).expect("texts and numbers are JSON");
+}
+
+/// Whether a record has the payload as JSON. That includes JSON that is too large to decode within the budget.
+fn is_json(subject: &RenderedMessage<'_>, text: &str) -> bool {
+    (matches!(subject.decoder, PayloadDecoder::Json) && is_common_json(text))
+        || (!matches!(subject.decoded(), Err(Undecodable::Malformed { .. }))
+            && serde_json::from_str::<&RawValue>(&text.replace(['\n', '\r'], " ")).is_ok())
 }
 
 /// `replacement` is JSON that stands in for the payload: an item of `each`, or the decoded payload.
@@ -98,21 +111,8 @@ pub(super) fn formatted(
             to_bytes(&json!({ "event_metadata": metadata, "details": details }))
         }
         RecordFormat::Json => {
-            // The text is copied as it was written, even if it is too large to decode within the budget.
-            // JSON has line breaks only between values.
-            let json = text
-                .filter(|_| is_replaced || !matches!(subject.decoded(), Err(Undecodable::Malformed { .. })));
-            let json = json.and_then(|it| RawValue::from_string(it.replace(['\n', '\r'], " ")).ok());
-            let (encoding, payload) = match (json, text) {
-                (Some(json), _) => ("json", ShownPayload::Json(json)),
-                (None, Some(text)) => ("text", ShownPayload::Text(text.into())),
-                (None, None) => ("base64", ShownPayload::Text(STANDARD.encode(&payload).into())),
-            };
-            let user_properties =
-                user_properties(message).map(|(name, value)| UserProperty { name, value }).collect();
-            let ReceiverProperties { content_type, response_topic, correlation_data } =
-                ReceiverProperties::of(message);
-            to_bytes(&JsonRecord {
+            let json = text.filter(|text| is_replaced || is_json(subject, text));
+            let leading = LeadingFields {
                 id,
                 time: message.at.rfc3339(),
                 topic,
@@ -120,13 +120,40 @@ pub(super) fn formatted(
                 device_id,
                 device_name: subject.device().map_or("", |device| &device.name),
                 qos: message.qos.bits(),
-                encoding,
-                payload,
-                user_properties,
+                encoding: match (json, text) {
+                    (Some(_), _) => "json",
+                    (None, Some(_)) => "text",
+                    (None, None) => "base64",
+                },
+            };
+            let ReceiverProperties { content_type, response_topic, correlation_data } =
+                ReceiverProperties::of(message);
+            let trailing = TrailingFields {
+                user_properties: user_properties(message)
+                    .map(|(name, value)| UserProperty { name, value })
+                    .collect(),
                 content_type,
                 response_topic,
                 correlation_data: correlation_data.map(|data| STANDARD.encode(data)),
-            })
+            };
+            // The payload is spliced in between the two objects, because the library would validate it again.
+            let mut record = Vec::with_capacity(FIELDS_BYTES + payload.len());
+            append(&mut record, &leading);
+            record.pop();
+            record.extend_from_slice(br#","payload":"#);
+            match (json, text) {
+                // JSON is copied as it was written. It has line breaks only between values.
+                (Some(json), _) => {
+                    let on_one_line = |byte: &u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte };
+                    record.extend(json.as_bytes().trim_ascii().iter().map(on_one_line));
+                }
+                (None, Some(text)) => append(&mut record, &text),
+                (None, None) => append(&mut record, &STANDARD.encode(&payload)),
+            }
+            let payload_end = record.len();
+            append(&mut record, &trailing);
+            record[payload_end] = b',';
+            record.into()
         }
     }
 }

@@ -168,6 +168,59 @@ proptest::proptest! {
     }
 }
 
+/// The `encoding` and `payload` of a default record, by decoding the payload and then copying its text.
+fn plain_payload_fields(payload: &[u8]) -> String {
+    let Ok(text) = str::from_utf8(payload) else {
+        let base64 = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, payload);
+        return format!(r#""encoding":"base64","payload":"{base64}""#);
+    };
+    if PayloadDecoder::Json.decode(payload, &crate::budget::Budget::default()).is_err() {
+        return format!(r#""encoding":"text","payload":{}"#, Json::from(text));
+    }
+    let raw = serde_json::value::RawValue::from_string(text.replace(['\n', '\r'], " ")).unwrap();
+    format!(r#""encoding":"json","payload":{raw}"#)
+}
+
+#[test]
+fn a_default_record_equals_the_reference_byte_for_byte() {
+    let (renderer, catalog) = (renderer(json!({})), Catalog::default());
+    let check = |payload: &[u8]| {
+        let (at, bytes) = (Timestamp::from_nanoseconds(0), Bytes::copy_from_slice(payload));
+        let message = QueuedMessage::new(at, "t".into(), QoS::AtLeastOnce, Bytes::new(), bytes);
+        let record = renderer.render(&message, &catalog).unwrap().records.remove(0);
+        let expected = format!(
+            r#"{{"id":"{}","time":"1970-01-01T00:00:00Z","topic":"t","registry_id":"r","device_id":"","device_name":"","qos":1,{},"user_properties":[]}}"#,
+            record.id,
+            plain_payload_fields(payload)
+        );
+        assert_eq!(String::from_utf8_lossy(&record.body), expected);
+    };
+    let scalars =
+        vec!["null", "true", "-0", "21.50", "1e99", "1e300", "1e999", r#""é\n""#, r#""\ud83d\ude00""#];
+    let documents = select(scalars).prop_map(str::to_owned).prop_recursive(3, 12, 3, |inner| {
+        let items = proptest::collection::vec(inner, 0..3);
+        (items, proptest::bool::ANY).prop_map(|(items, is_list)| match is_list {
+            true => format!(" [{}]\n", items.join(",\r\n")),
+            false => format!("{{\"k\":{}}}", items.join(",\t\"\\u0061\": ")),
+        })
+    });
+    let insertions: Vec<&[u8]> =
+        vec![b"", b"\"", b"\\", b"]", b",", b"0", b".", b"-", b"\n", b"\x0c", b"\xff", b"\\ud800"];
+    let edits = (0..1000_usize, 0..2_usize, select(insertions));
+    for_all(1000, &(documents, edits), |(text, (place, removed, inserted))| {
+        let (before, after) = text.as_bytes().split_at(place % text.len());
+        check(text.as_bytes());
+        check(&[before, inserted, &after[removed..]].concat());
+    });
+    for size in [64, 65, 127, 128] {
+        check(("[".repeat(size) + &"]".repeat(size)).as_bytes());
+    }
+    for digits in [200, 201, 308, 309] {
+        check("9".repeat(digits).as_bytes());
+        check(("9".repeat(digits) + "e99").as_bytes());
+    }
+}
+
 #[test]
 fn replace_is_charged_before_it_multiplies_the_payload() {
     let error = render(json!({ "when": "text.replace('a', text) == ''" }), &vec![b'a'; 20_000]).unwrap_err();
