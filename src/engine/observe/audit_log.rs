@@ -1,11 +1,14 @@
 //! The audit log: this node's API calls that changed something or were rejected. Stored in a [`RecordLog`].
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 
+use super::log_blocks::{BlockSummary, lines_with};
 use super::record_log::RecordLog;
 
 /// How long a record may wait for its fsync, which it shares with the records that follow.
@@ -86,8 +89,57 @@ pub struct AuditQuery {
     pub limit: usize,
 }
 
+impl AuditQuery {
+    /// Whether the query's period overlaps the times from `oldest_ns` to `newest_ns`.
+    fn overlaps(&self, oldest_ns: u64, newest_ns: u64) -> bool {
+        newest_ns >= self.since_ns && self.until_ns.is_none_or(|until| oldest_ns < until)
+    }
+
+    /// Texts that each matching line contains in lower case, the rarest first. Searching a line takes far less time
+    /// than parsing it.
+    fn texts(&self) -> Vec<String> {
+        let names = [&self.request_id, &self.resource_id, &self.subject_id];
+        // Without its quotation marks, because a resource's name can have two parts.
+        let encoded = |name: &String| {
+            let quoted = serde_json::Value::from(name.as_str()).to_string();
+            quoted[1..quoted.len() - 1].to_owned()
+        };
+        let mut texts: Vec<String> = names.into_iter().filter(|name| !name.is_empty()).map(encoded).collect();
+        texts.extend(self.only_failed.then(|| CODE_KEY.to_owned()));
+        texts.extend((!self.event_type.is_empty()).then(|| self.event_type.clone()));
+        texts.iter().map(|text| text.to_ascii_lowercase()).collect()
+    }
+
+    /// Tests everything but the time.
+    fn selects(&self, record: &AuditRecord) -> bool {
+        let fits = |wanted: &str, texts: &[&str]| {
+            wanted.is_empty() || texts.iter().any(|text| text.eq_ignore_ascii_case(wanted))
+        };
+        let caller: [&str; 4] =
+            [&record.subject_id, &record.subject_name, &record.person_subject, &record.person_email];
+        let (owner, member) = record.resource_name.split_once('/').unwrap_or_default();
+        fits(&self.subject_id, &caller)
+            && fits(&self.resource_id, &[&record.resource_id, &record.resource_name, owner, member])
+            && fits(&self.request_id, &[&record.request_id])
+            && (!self.only_failed || record.code != 0)
+            && record.event_type.to_ascii_lowercase().contains(&self.event_type.to_ascii_lowercase())
+    }
+}
+
+/// The oldest and the newest time in a block.
+#[derive(Debug, Clone, Default)]
+pub struct RecordTimes(Option<(u64, u64)>);
+
+impl BlockSummary for RecordTimes {
+    fn add(&mut self, line: &[u8]) {
+        let Some(time) = time_of(line) else { return };
+        let (oldest, newest) = self.0.unwrap_or((time, time));
+        self.0 = Some((oldest.min(time), newest.max(time)));
+    }
+}
+
 /// The log of a node; clones write to the same log.
-pub type AuditLog = RecordLog<AuditRecord>;
+pub type AuditLog = RecordLog<AuditRecord, RecordTimes>;
 
 impl AuditLog {
     /// Opens and continues the log in a directory.
@@ -98,40 +150,43 @@ impl AuditLog {
         Self::open_named(directory, "audit log", Some(SYNC_DELAY))
     }
 
-    /// The records that a query asks for, oldest first. Blocks on disk.
+    /// The records that a query asks for, oldest first. Blocks on disk. Orders by timestamp, so that time-based
+    /// pagination has no gaps. File order can differ, because threads race and clocks are set back.
     ///
     /// # Errors
     /// If the files cannot be read.
     pub fn read(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
-        let wanted = [&query.request_id, &query.resource_id, &query.subject_id];
-        let part = wanted.into_iter().find(|text| !text.is_empty());
-        let quoted = part.map(|text| serde_json::Value::from(text.to_ascii_lowercase()).to_string());
-        // Without its quotation marks, because a resource's name can have two parts.
-        let part = quoted.as_deref().map(|text| &text[1..text.len() - 1]);
-        let event_type = query.event_type.to_ascii_lowercase();
-        let has_type = |text: &str| event_type.is_empty() || text.to_ascii_lowercase().contains(&event_type);
-        let is_in_time =
-            |at_ns: &u64| *at_ns >= query.since_ns && query.until_ns.is_none_or(|until| *at_ns < until);
-        let fits = |wanted: &str, texts: &[&str]| {
-            wanted.is_empty() || texts.iter().any(|text| text.eq_ignore_ascii_case(wanted))
+        let texts = query.texts();
+        let finders: Vec<_> = texts.iter().map(Finder::new).collect();
+        let every_line = Finder::new("");
+        let (rarest, others) = finders.split_first().unwrap_or((&every_line, &[]));
+        // Keyed by time and then by place in the log.
+        let mut found: BTreeMap<(u64, u64), AuditRecord> = BTreeMap::new();
+        let is_wanted = |found: &BTreeMap<(u64, u64), AuditRecord>, (oldest, newest): (u64, u64)| {
+            query.overlaps(oldest, newest)
+                && (found.len() < query.limit || found.keys().next().is_some_and(|(time, _)| newest > *time))
         };
-        let parse = |line: &str| {
-            // Searching a line takes far less time than parsing it.
-            let may_fit = (!query.only_failed || line.contains(CODE_KEY))
-                && part.is_none_or(|part| line.to_ascii_lowercase().contains(part))
-                && has_type(line);
-            let record: AuditRecord = may_fit.then(|| serde_json::from_str(line).ok())??;
-            let caller: [&str; 4] =
-                [&record.subject_id, &record.subject_name, &record.person_subject, &record.person_email];
-            let (owner, member) = record.resource_name.split_once('/').unwrap_or_default();
-            let is_wanted = fits(&query.subject_id, &caller)
-                && fits(&query.resource_id, &[&record.resource_id, &record.resource_name, owner, member])
-                && fits(&query.request_id, &[&record.request_id])
-                && (!query.only_failed || record.code != 0)
-                && has_type(&record.event_type);
-            is_wanted.then_some(record)
-        };
-        self.find_latest(query.limit, |line| time_of(line).filter(is_in_time), parse)
+        let (mut blocks, mut lower_case, mut place) = (self.blocks()?, Vec::new(), u64::MAX);
+        while let Some(block) =
+            blocks.previous(|times| times.0.is_some_and(|times| is_wanted(&found, times)))?
+        {
+            lower_case.clear();
+            lower_case.extend(block.iter().map(u8::to_ascii_lowercase));
+            for range in lines_with(&lower_case, rarest).into_iter().rev() {
+                let line = &block[range.clone()];
+                if let Some(time) = time_of(line).filter(|time| is_wanted(&found, (*time, *time)))
+                    && others.iter().all(|text| text.find(&lower_case[range.clone()]).is_some())
+                    && let Some(record) = Self::parse(line).filter(|record| query.selects(record))
+                {
+                    place -= 1;
+                    found.insert((time, place), record);
+                    if found.len() > query.limit {
+                        found.pop_first();
+                    }
+                }
+            }
+        }
+        Ok(found.into_values().collect())
     }
 }
 
@@ -139,8 +194,9 @@ impl AuditLog {
 const CODE_KEY: &str = "\"c\":";
 
 /// The time of a record is the first field of its line.
-fn time_of(line: &str) -> Option<u64> {
-    line.strip_prefix("{\"t\":")?.split_once(',')?.0.parse().ok()
+fn time_of(line: &[u8]) -> Option<u64> {
+    let rest = line.strip_prefix(b"{\"t\":")?;
+    str::from_utf8(&rest[..memchr::memchr(b',', rest)?]).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -2,11 +2,14 @@
 //! [`RecordLog`].
 
 use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hasher as _};
 use std::io;
 use std::path::Path;
 
+use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 
+use super::log_blocks::{BlockSummary, lines_with};
 use super::record_log::RecordLog;
 
 /// The severity of an event.
@@ -76,8 +79,47 @@ pub struct Query {
     pub limit: usize,
 }
 
+/// A Bloom filter of the entities in a block. With 800 entities, it wrongly admits 3% of all others.
+#[derive(Debug, Clone)]
+pub struct EntityFilter([u8; 1024]);
+
+impl Default for EntityFilter {
+    fn default() -> Self {
+        Self([0; 1024])
+    }
+}
+
+impl EntityFilter {
+    /// The byte positions and masks for the entity of a line, or of a part of one.
+    fn bits_of(line: &[u8]) -> Option<[(usize, u8); 2]> {
+        const KEY: &[u8] = br#""e":""#;
+        let rest = &line[line.windows(KEY.len()).position(|window| window == KEY)? + KEY.len()..];
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&rest[..memchr::memchr(b'"', rest)?]);
+        let hash = hasher.finish();
+        Some([hash, hash >> 32].map(|bits| ((bits >> 3) as usize % size_of::<Self>(), 1_u8 << (bits & 7))))
+    }
+
+    fn may_have(&self, bits: Option<[(usize, u8); 2]>) -> bool {
+        bits.into_iter().flatten().all(|(position, mask)| self.0[position] & mask != 0)
+    }
+}
+
+impl BlockSummary for EntityFilter {
+    fn add(&mut self, line: &[u8]) {
+        for (position, mask) in Self::bits_of(line).into_iter().flatten() {
+            self.0[position] |= mask;
+        }
+    }
+}
+
+/// How a line names an entity.
+fn entity_field(entity: &str) -> String {
+    format!("\"e\":{}", serde_json::Value::from(entity))
+}
+
 /// The log of a node; clones write to the same log.
-pub type ConnectionLog = RecordLog<ConnectionRecord>;
+pub type ConnectionLog = RecordLog<ConnectionRecord, EntityFilter>;
 
 impl ConnectionLog {
     /// Opens and continues the log in a directory.
@@ -93,10 +135,8 @@ impl ConnectionLog {
     /// # Errors
     /// If the files cannot be read.
     pub fn read(&self, query: &Query) -> io::Result<Vec<ConnectionRecord>> {
-        let part = format!("\"e\":{}", serde_json::Value::from(query.entity.as_str()));
-        self.find(query.limit, &part, |record| {
-            record.entity == query.entity
-                && query.folder.as_ref().is_none_or(|filter| filter.selects(record))
+        self.find(&query.entity, query.limit, &entity_field(&query.entity), |record| {
+            query.folder.as_ref().is_none_or(|filter| filter.selects(record))
                 && record.at_ns >= query.since_ns
                 && query.until_ns.is_none_or(|until| record.at_ns < until)
                 && (query.levels.is_empty() || query.levels.contains(&record.level))
@@ -111,7 +151,30 @@ impl ConnectionLog {
         let encoded = serde_json::Value::from(suffix).to_string();
         // The opening quote belongs to the start of the message.
         let part = &encoded[1..];
-        Ok(self.find(1, part, |record| record.entity == entity && record.message.ends_with(suffix))?.pop())
+        Ok(self.find(entity, 1, part, |record| record.message.ends_with(suffix))?.pop())
+    }
+
+    /// The newest `limit` matching records of an entity, oldest first. Only lines that contain `part` are parsed,
+    /// because parsing is much slower than a substring search.
+    fn find(
+        &self,
+        entity: &str,
+        limit: usize,
+        part: &str,
+        fits: impl Fn(&ConnectionRecord) -> bool,
+    ) -> io::Result<Vec<ConnectionRecord>> {
+        let (bits, part) = (EntityFilter::bits_of(entity_field(entity).as_bytes()), Finder::new(part));
+        let (mut blocks, mut found) = (self.blocks()?, Vec::new());
+        while found.len() < limit
+            && let Some(block) = blocks.previous(|filter| filter.may_have(bits))?
+        {
+            let records =
+                lines_with(block, &part).into_iter().rev().filter_map(|line| Self::parse(&block[line]));
+            let missing = limit - found.len();
+            found.extend(records.filter(|record| record.entity == entity && fits(record)).take(missing));
+        }
+        found.reverse();
+        Ok(found)
     }
 }
 

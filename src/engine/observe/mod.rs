@@ -1,9 +1,9 @@
 //! Observability: health checks, metrics, logs and traces.
 //!
 //! Reading order: [`health`], then [`metrics`] with [`histogram`]. [`record_log`] stores the [`connection_log`] and the
-//! [`audit_log`]. [`refusals`] logs rejected clients, and [`refused_clients`] lists them. [`traces`] creates spans, and
-//! `otlp` exports them. [`incidents`] tracks the clients that have missed messages. [`memory`] measures the
-//! process against its limit.
+//! [`audit_log`], which queries read in [`log_blocks`]. [`refusals`] logs rejected clients, and [`refused_clients`]
+//! lists them. [`traces`] creates spans, and `otlp` exports them. [`incidents`] tracks the clients that have missed
+//! messages. [`memory`] measures the process against its limit.
 //!
 //! Invariant: this module does not depend on the code that it measures, which registers callbacks instead.
 
@@ -12,6 +12,7 @@ pub mod connection_log;
 pub mod health;
 pub mod histogram;
 pub mod incidents;
+pub mod log_blocks;
 pub mod memory;
 pub mod metrics;
 #[cfg(feature = "otlp")]

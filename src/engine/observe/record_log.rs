@@ -2,10 +2,8 @@
 //!
 //! A dedicated thread writes the records in batches, because waking it for each record would cost a CONNECT more than
 //! the record itself. Callers never wait: if the thread falls behind or the disk is full, records are dropped and
-//! counted. A query flushes the pending records and then scans the files. There is no index, because queries are rare
-//! and the files are few.
+//! counted. A query flushes the pending records and then reads the files in [blocks](super::log_blocks).
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -18,6 +16,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use super::log_blocks::{BlockIndex, BlockReader, BlockSummary};
 
 const LOG_TARGET: &str = "rookery::observe::record_log";
 
@@ -36,16 +36,18 @@ const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// This many files are kept: 64 MiB, some 400,000 records.
 const FILES_MAX: usize = 4;
 
-/// A handle to a log, which clones share. The default handle has no directory and discards all records.
+/// A handle to a log of records `R` with block summaries `S`, which clones share. The default handle has no directory
+/// and discards all records.
 #[derive(Debug, Clone)]
-pub struct RecordLog<R> {
+pub struct RecordLog<R, S> {
     kept: Option<Kept<R>>,
     lost: Arc<AtomicU64>,
+    index: Arc<BlockIndex<S>>,
 }
 
-impl<R> Default for RecordLog<R> {
+impl<R, S: Default> Default for RecordLog<R, S> {
     fn default() -> Self {
-        Self { kept: None, lost: Arc::default() }
+        Self { kept: None, lost: Arc::default(), index: Arc::default() }
     }
 }
 
@@ -67,7 +69,7 @@ enum WriterInput<R> {
     Flush(SyncSender<()>),
 }
 
-impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
+impl<R: Serialize + DeserializeOwned + Send + 'static, S: BlockSummary> RecordLog<R, S> {
     /// Opens the log in a directory for appending, and creates the directory with mode 0700 if necessary. `name`, such
     /// as `connection log`, appears in error messages and the thread name. With `sync_delay`, the writer fsyncs each
     /// record within about that time.
@@ -96,7 +98,11 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         };
         let thread = thread::Builder::new().name(name.replace(' ', "-"));
         let writer = thread.spawn(move || writer.run(&receiver))?.thread().clone();
-        Ok(Self { kept: Some(Kept { sender, writer, directory: directory.into(), reopens }), lost })
+        Ok(Self {
+            kept: Some(Kept { sender, writer, directory: directory.into(), reopens }),
+            lost,
+            index: Arc::default(),
+        })
     }
 
     /// The directory of the files; empty if the log keeps nothing.
@@ -138,30 +144,15 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// The newest `limit` matching records, oldest first. Blocks on disk. Only lines that contain `part` are parsed,
-    /// because parsing is much slower than a substring search.
-    ///
-    /// # Errors
-    /// If the files cannot be read.
-    pub fn find(&self, limit: usize, part: &str, fits: impl Fn(&R) -> bool) -> io::Result<Vec<R>> {
-        let Some(Kept { directory, .. }) = &self.kept else { return Ok(Vec::new()) };
+    /// Starts to read all records that were handed over before. Blocks on disk.
+    pub(super) fn blocks(&self) -> io::Result<BlockReader<'_, S>> {
         self.flush();
-        let mut found: Vec<R> = Vec::new();
-        for (_, path) in files(directory)?.into_iter().rev() {
-            let text = text_of(&path)?;
-            let lines = text.lines();
-            // The last line before a crash may be half a record.
-            let records =
-                lines.filter(|line| line.contains(part)).filter_map(|line| serde_json::from_str(line).ok());
-            let mut matching: Vec<R> = records.filter(&fits).collect();
-            matching.append(&mut found);
-            found = matching;
-            if found.len() >= limit {
-                break;
-            }
-        }
-        found.drain(..found.len().saturating_sub(limit));
-        Ok(found)
+        Ok(self.index.reader(self.kept.as_ref().map_or(Ok(Vec::new()), |kept| files(&kept.directory))?))
+    }
+
+    /// `None` if a crash has left half a record.
+    pub(super) fn parse(line: &[u8]) -> Option<R> {
+        serde_json::from_str(&String::from_utf8_lossy(line)).ok()
     }
 
     /// The oldest record, if rotation has discarded older ones. Blocks on disk.
@@ -170,46 +161,6 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> RecordLog<R> {
         let (_, oldest) = files.first().filter(|(serial, _)| *serial > 1)?;
         let mut lines = BufReader::new(File::open(oldest).ok()?).split(b'\n').map_while(Result::ok);
         lines.find_map(|line| serde_json::from_slice(&line).ok())
-    }
-
-    /// As [`Self::find`], but orders by timestamp, so that time-based pagination has no gaps. File order can differ,
-    /// because threads race and clocks are set back. `time_of` returns a line's time, or `None` to skip the line. All
-    /// files are scanned, but `parse` gets only the lines that are new enough.
-    ///
-    /// # Errors
-    /// If the files cannot be read.
-    pub fn find_latest(
-        &self,
-        limit: usize,
-        time_of: impl Fn(&str) -> Option<u64>,
-        parse: impl Fn(&str) -> Option<R>,
-    ) -> io::Result<Vec<R>> {
-        let Some(Kept { directory, .. }) = &self.kept else { return Ok(Vec::new()) };
-        self.flush();
-        let (mut found, mut place) = (BTreeMap::new(), u64::MAX);
-        for (_, path) in files(directory)?.into_iter().rev() {
-            for line in text_of(&path)?.lines().rev() {
-                place -= 1;
-                let Some(key) = time_of(line).map(|time| (time, place)) else { continue };
-                if found.len() < limit || found.first_key_value().is_some_and(|(oldest, _)| key > *oldest) {
-                    found.extend(parse(line).map(|record| (key, record)));
-                }
-                if found.len() > limit {
-                    found.pop_first();
-                }
-            }
-        }
-        Ok(found.into_values().collect())
-    }
-}
-
-/// Reads a file, which counts as empty if rotation has deleted it. Tolerates a character that a crash has truncated.
-fn text_of(path: &Path) -> io::Result<String> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8(bytes)
-            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        Err(error) => Err(error),
     }
 }
 
@@ -364,12 +315,25 @@ impl RecordWriter {
 mod tests {
     use super::*;
 
-    fn open(directory: &Path) -> RecordLog<String> {
+    #[derive(Default)]
+    struct NoSummary;
+
+    impl BlockSummary for NoSummary {
+        fn add(&mut self, _: &[u8]) {}
+    }
+
+    type TextLog = RecordLog<String, NoSummary>;
+
+    fn open(directory: &Path) -> TextLog {
         RecordLog::open_named(directory, "test log", Some(Duration::ZERO)).unwrap()
     }
 
-    fn read(log: &RecordLog<String>) -> Vec<String> {
-        log.find(100, "", |_| true).unwrap()
+    fn read(log: &TextLog) -> Vec<String> {
+        let (mut blocks, mut records) = (log.blocks().unwrap(), Vec::new());
+        while let Some(block) = blocks.previous(|_| true).unwrap() {
+            records.extend(block.split(|byte| *byte == b'\n').filter_map(TextLog::parse));
+        }
+        records
     }
 
     #[test]
@@ -414,7 +378,7 @@ mod tests {
         }
         let log = open(dir.path());
         log.write("x".to_owned());
-        read(&log);
+        log.flush();
         let serials: Vec<u64> = files(dir.path()).unwrap().into_iter().map(|(serial, _)| serial).collect();
         assert_eq!(serials, [3, 4, 5, 6]);
     }
