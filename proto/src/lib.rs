@@ -23,6 +23,6 @@ pub use services::Services;
 /// imports, custom options included: for server reflection, validation and transcoding.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");
 
-/// The subset of [`FILE_DESCRIPTOR_SET`] that a client needs, without the well-known types. Every CLI command parses it
-/// at startup.
+/// The subset of [`FILE_DESCRIPTOR_SET`] that a client needs, without the well-known types. Each file follows its
+/// imports.
 pub const CLIENT_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/client_descriptors.bin");

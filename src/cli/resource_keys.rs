@@ -18,7 +18,7 @@ pub const NO_KEYS: [&str; 6] = ["space_id", "id", "space_name", "created_at", "s
 
 /// The protobuf descriptor of `M`.
 pub fn definition<M: Name>() -> MessageDescriptor {
-    descriptors().get_message_by_name(&M::full_name()).expect("the API defines its messages")
+    descriptors::message(&M::full_name()).expect("the API defines its messages")
 }
 
 /// Builds a message from its JSON form.

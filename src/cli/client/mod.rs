@@ -1,7 +1,7 @@
 //! The CLI's gRPC client.
 //!
 //! A call takes a service name, a method name and a JSON request, which are checked against the embedded protobuf
-//! descriptors. One function therefore serves every command, and [`super::output`] can print any response.
+//! [`descriptors`]. One function therefore serves every command, and [`super::output`] can print any response.
 //!
 //! Reading order: [`trust`] says how the server is verified, [`tls`] connects, [`codec`] encodes messages by their
 //! descriptors, [`operation`] waits for the result of a change, [`fleet`] streams fleets through the generated client.
@@ -12,6 +12,7 @@
 pub(crate) mod affected;
 mod cluster;
 pub mod codec;
+pub mod descriptors;
 mod features;
 mod fleet;
 pub mod folder;
@@ -23,7 +24,7 @@ pub mod trust;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
+use prost_reflect::{DynamicMessage, MethodDescriptor, Value};
 use rand::RngExt as _;
 use rookery_background::Backoff;
 use rookery_engine::domain::device_type::DeviceType;
@@ -42,6 +43,7 @@ use zeroize::Zeroizing;
 
 use self::affected::FolderGuard;
 use self::codec::DynamicCodec;
+use self::descriptors::AnyFields;
 use self::tls::TlsConnection;
 use self::trust::{ServerTrust, TrustedFiles};
 use super::arguments::ClientArguments;
@@ -117,7 +119,6 @@ pub struct Client {
     resource_id: Option<MetadataValue<Ascii>>,
     /// The kind of resource and the value last used as an ID, to explain a failure.
     pub literal_id: Option<(&'static str, String)>,
-    pool: DescriptorPool,
     channel: Option<Channel>,
 }
 
@@ -164,7 +165,6 @@ impl Client {
             may_have_applied: false,
             resource_id: None,
             literal_id: None,
-            pool: descriptors(),
             channel: None,
         })
     }
@@ -199,11 +199,6 @@ impl Client {
         std::mem::replace(&mut self.stale, stale)
     }
 
-    /// All message types of the API.
-    pub fn pool(&self) -> &DescriptorPool {
-        &self.pool
-    }
-
     /// Calls a method, `package.Service` and `Method`, and retries while the server is unavailable. All attempts carry
     /// one idempotency key, so that a change happens once (U-P9).
     pub async fn call(
@@ -212,10 +207,20 @@ impl Client {
         method: &str,
         request: Json,
     ) -> Result<DynamicMessage, CliError> {
+        self.call_with(service, method, request, AnyFields::Printed).await
+    }
+
+    async fn call_with(
+        &mut self,
+        service: &str,
+        method: &str,
+        request: Json,
+        any: AnyFields,
+    ) -> Result<DynamicMessage, CliError> {
         if service != folder::ACCESS {
             self.check_format().await?;
         }
-        let (method, message) = self.request(service, method, request)?;
+        let (method, message) = Self::request(service, method, request, any)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
         let key = idempotency_key();
@@ -247,7 +252,7 @@ impl Client {
         method: &str,
         request: Json,
     ) -> Result<AnswerStream, CliError> {
-        let (method, message) = self.request(service, method, request)?;
+        let (method, message) = Self::request(service, method, request, AnyFields::Printed)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let path = PathAndQuery::try_from(path).expect("names of services are valid in a path");
         let channel = self.checked_channel().await?;
@@ -265,14 +270,13 @@ impl Client {
     /// Looks a method up and builds its request. The paths of an update mask are a list: the JSON form of masks, a
     /// comma-separated string, cannot hold the keys of maps.
     pub(super) fn request(
-        &self,
         service: &str,
         method: &str,
         mut request: Json,
+        any: AnyFields,
     ) -> Result<(MethodDescriptor, DynamicMessage), CliError> {
         let unknown = || CliError::Answer(format!("unknown API method {service}/{method}"));
-        let service_descriptor = self.pool.get_service_by_name(service).ok_or_else(unknown)?;
-        let method = service_descriptor.methods().find(|known| known.name() == method).ok_or_else(unknown)?;
+        let method = descriptors::method(service, method, any).ok_or_else(unknown)?;
         let paths = request.as_object_mut().and_then(|fields| fields.remove("update_mask"));
         let mut track = Track::new();
         let request = serde_path_to_error::Deserializer::new(request, &mut track);
@@ -425,15 +429,6 @@ pub(crate) fn is_retryable(error: &CliError) -> bool {
         CliError::Unreachable { obstacle, .. } => *obstacle == Obstacle::Other,
         _ => false,
     }
-}
-
-/// The descriptors of everything in the API.
-pub fn descriptors() -> DescriptorPool {
-    // Start from the global pool for the well-known types: only operation results use `google.protobuf.Empty`.
-    let mut pool = DescriptorPool::global();
-    pool.decode_file_descriptor_set(rookery_proto::CLIENT_DESCRIPTOR_SET)
-        .expect("the descriptors were encoded by our build");
-    pool
 }
 
 fn idempotency_key() -> MetadataValue<Ascii> {

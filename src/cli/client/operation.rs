@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 use tonic::Status;
 
 use super::Client;
+use super::descriptors::{self, AnyFields};
 use crate::error::CliError;
 
 const OPERATION_SERVICE: &str = "yandex.cloud.operation.OperationService";
@@ -26,7 +27,8 @@ impl Client {
         request: Json,
         no_wait: bool,
     ) -> Result<DynamicMessage, CliError> {
-        let answer = self.call(service, method, request).await?;
+        let any = if no_wait { AnyFields::Printed } else { AnyFields::Unpacked };
+        let answer = self.call_with(service, method, request, any).await?;
         if no_wait {
             return Ok(answer);
         }
@@ -35,7 +37,7 @@ impl Client {
             tokio::time::sleep(POLL_INTERVAL).await;
             operation = decode(&self.operation(&operation.id).await?)?;
         }
-        self.result(operation)
+        Self::result(operation)
     }
 
     /// Reads an operation.
@@ -44,7 +46,7 @@ impl Client {
     }
 
     /// The result of a finished operation.
-    fn result(&self, operation: pb::Operation) -> Result<DynamicMessage, CliError> {
+    fn result(operation: pb::Operation) -> Result<DynamicMessage, CliError> {
         match operation.result {
             Some(pb::operation::Result::Error(error)) => {
                 Err(Status::new(error.code.into(), error.message).into())
@@ -52,7 +54,7 @@ impl Client {
             Some(pb::operation::Result::Response(any)) => {
                 let name = any.type_url.rsplit('/').next().unwrap_or_default();
                 let unknown = || CliError::Answer(format!("a result of the unknown type {:?}", any.type_url));
-                let descriptor = self.pool().get_message_by_name(name).ok_or_else(unknown)?;
+                let descriptor = descriptors::message(name).ok_or_else(unknown)?;
                 DynamicMessage::decode(descriptor, any.value.as_slice())
                     .map_err(|error| CliError::Answer(error.to_string()))
             }

@@ -96,9 +96,8 @@ pub fn received(
 
 /// Converts an API message to a [`DynamicMessage`].
 pub fn dynamic(message: &pb::Message) -> Result<DynamicMessage, CliError> {
-    static TYPE: LazyLock<MessageDescriptor> = LazyLock::new(|| {
-        descriptors().get_message_by_name("rookery.messages.v1.Message").expect("the API has messages")
-    });
+    static TYPE: LazyLock<MessageDescriptor> =
+        LazyLock::new(|| descriptors::message("rookery.messages.v1.Message").expect("the API has messages"));
     let bytes = message.encode_to_vec();
     DynamicMessage::decode(TYPE.clone(), &bytes[..]).map_err(|error| CliError::Answer(error.to_string()))
 }
