@@ -114,6 +114,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/device_export.js"
     "parts/device_import.js"
     "parts/device_lookup.js"
+    "parts/device_search.js"
     "parts/dialog.js"
     "parts/download.js"
     "parts/entity_actions.js"

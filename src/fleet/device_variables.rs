@@ -12,7 +12,8 @@ use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
 use rookery_outputs::expression::{
-    CONFIG_KEY_PREFIX, Expression, LABEL_PREFIX, NoValue, PART_PREFIX, ROLLOUT_PREFIX, STATE_KEY_PREFIX, Variables,
+    CONFIG_KEY_PREFIX, Expression, LABEL_PREFIX, NoValue, PART_PREFIX, ROLLOUT_PREFIX, STATE_KEY_PREFIX,
+    Variables,
 };
 
 use super::twin::StoredTwin;

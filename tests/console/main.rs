@@ -113,6 +113,11 @@ fn a_search_finds_what_people_mean() {
 }
 
 #[test]
+fn a_search_that_needs_several_calls() {
+    run_standalone("long_searches.py", "lists_and_counts");
+}
+
+#[test]
 fn an_uneven_cluster_is_rebalanced() {
     run_standalone("orientation.py", "rebalance");
 }

@@ -107,11 +107,14 @@ class Fleet(Plant):
     def search(self, **query):
         return self.api.get("devices", **query)
 
+    def found(self, **query):
+        return [it for page in self.api.pages("devices", "devices", **query) for it in page]
+
     def names(self, **query):
-        return sorted(it["name"] for it in self.search(**query).get("devices", []))
+        return sorted(it["name"] for it in self.found(**query))
 
     def summary(self, device):
-        (found,) = self.search(where=f'device.id == "{device}"')["devices"]
+        (found,) = self.found(where=f'device.id == "{device}"')
         return found
 
     def gauge(self, name):

@@ -228,6 +228,7 @@ cases!(search {
     missing_and_unreadable_states,
     long_numbers,
     pages_and_orders,
+    out_of_time,
     viewers_do_not_see_twins,
     imported_labels,
     deep_nesting,

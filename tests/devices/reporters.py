@@ -124,7 +124,7 @@ class WatchedFleet(Fleet):
         until(lambda: self.summary(device).get("lastReportTime"), f"the report of {device} is stored")
 
     def silent(self):
-        return sorted(it["id"] for it in self.search(where="silent").get("devices", []))
+        return sorted(it["id"] for it in self.found(where="silent"))
 
     def until_silent(self, *devices):
         deadline = time.monotonic() + SILENT_WAIT_S

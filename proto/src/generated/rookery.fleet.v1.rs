@@ -2498,7 +2498,8 @@ pub struct ListDeviceSummariesRequest {
     /// `rollout("NAME")`.
     #[prost(string, tag = "7")]
     pub r#where: ::prost::alloc::string::String,
-    /// A CEL expression to group and count devices by. The response then has `counts` instead of `devices`.
+    /// A CEL expression to group and count devices by. The response then has `counts` instead of `devices`. If it
+    /// also has a `next_page_token`, the count needs several calls: add up the numbers of all pages.
     #[prost(string, tag = "8")]
     pub count_by: ::prost::alloc::string::String,
     /// Reverses NATURAL, REGISTRY and PRESENCE.
@@ -2576,7 +2577,7 @@ pub mod list_device_summaries_request {
     pub enum Order {
         /// By name, then ID.
         Unspecified = 0,
-        /// Most recently connected or disconnected first. Returns only one page.
+        /// Most recently connected or disconnected first. Has no pages after the first full one.
         Latest = 1,
         /// By name in natural order: meter-2 before meter-10.
         Natural = 2,
@@ -2627,7 +2628,7 @@ impl ::prost::Name for ListDeviceSummariesRequest {
 pub struct ListDeviceSummariesResponse {
     #[prost(message, repeated, tag = "1")]
     pub devices: ::prost::alloc::vec::Vec<DeviceSummary>,
-    /// Empty on the last page.
+    /// Empty on the last page. A search that runs out of time ends its page early, possibly without any device.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
     /// The number of matching devices across all pages. Later pages may repeat the first page's `total` and `errors`.
@@ -2648,6 +2649,9 @@ pub struct ListDeviceSummariesResponse {
     /// The number of matching devices that `count_by` did not count, because they lack the key that it reads.
     #[prost(uint64, tag = "8")]
     pub without_value: u64,
+    /// Whether a list had no time to count its devices. `total` is then 0, and `errors` may cover only this page.
+    #[prost(bool, tag = "9")]
+    pub total_unknown: bool,
 }
 impl ::prost::Name for ListDeviceSummariesResponse {
     const NAME: &'static str = "ListDeviceSummariesResponse";

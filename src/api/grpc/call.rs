@@ -74,7 +74,7 @@ pub struct Call {
     pub has_generated_password: bool,
     idempotency_key: Option<IdempotencyKey>,
     /// The caller's gRPC timeout, if any.
-    timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
 /// Validates a request, and splits it into call context and message.

@@ -27,6 +27,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use super::status::scan::{SCANS_MAX, on_own_thread};
+use super::status::time_limit::ScanTimeLimit;
 use crate::api::body::convert;
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
@@ -106,7 +107,12 @@ impl TwinReading {
     }
 
     fn to_pb(&self, part: &str, config: Option<&TwinDocument>) -> pb::Twin {
-        let state = document(self.stored.state.as_ref());
+        let (state, state_error) = match self.stored.state.as_ref().map(|it| TwinDocument::parse(&it.payload))
+        {
+            Some(Ok(state)) => (Some(state), None),
+            Some(Err(error)) => (None, Some(error.to_string())),
+            None => (None, None),
+        };
         let difference = difference(config, state.as_ref());
         let text =
             |document: Option<&TwinDocument>| document.map_or_else(|| "null".to_owned(), ToString::to_string);
@@ -117,7 +123,7 @@ impl TwinReading {
             config_version: self.stored.version(),
             config_time: self.stored.config.as_ref().map(|it| timestamp(it.at)),
             state: text(state.as_ref()),
-            state_error: self.stored.state_error().map(|error| error.to_string()),
+            state_error,
             state_time: self.stored.state.as_ref().map(|it| timestamp(it.at)),
             difference: difference.to_string(),
             in_sync: difference.is_empty(),
@@ -302,7 +308,8 @@ impl TwinService for TwinApi {
         request: Request<pb::ResendInRegistryRequest>,
     ) -> Result<Response<pb::ResendResponse>, Status> {
         let (call, request) = accept(request)?;
-        resend::to_matching(&self.backend.catalog_for(&call), &self.evaluations, request)
+        let time_limit = ScanTimeLimit::of_call(call.timeout);
+        resend::to_matching(&self.backend.catalog_for(&call), &self.evaluations, time_limit, request)
             .await
             .map(Response::new)
     }

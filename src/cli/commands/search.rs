@@ -1,5 +1,9 @@
 //! `rookery device find`, and device status lookups for other commands.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use prost::Message as _;
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::amount::{self, TIME_UNITS};
 use rookery_engine::domain::device_type::DeviceType;
@@ -21,6 +25,8 @@ use crate::output::{counted, note, remark};
 use crate::resource::{DEVICE, Pages, REGISTRY, entries, typed};
 
 const PAGE_MAX: u32 = 1000;
+/// The most values that the server lists in a count.
+const COUNTED_MAX: usize = 1000;
 
 const DEVICE_COLUMNS: [Column; 5] = [
     ID,
@@ -105,9 +111,19 @@ impl CommandContext {
         Ok(())
     }
 
-    async fn count_devices(&mut self, request: Json, limit: Option<u32>) -> Result<(), CliError> {
+    async fn count_devices(&mut self, mut request: Json, limit: Option<u32>) -> Result<(), CliError> {
         let limit = limit.unwrap_or(u32::MAX);
-        let answer = self.client.call(STATUS, "ListDevices", request).await?;
+        let mut answer = self.client.call(STATUS, "ListDevices", request.clone()).await?;
+        let mut page: pb::ListDeviceSummariesResponse = typed(&answer)?;
+        if !page.next_page_token.is_empty() {
+            let mut sums = CountSums::default();
+            while let Some(token) = sums.add(page) {
+                request["page_token"] = json!(token);
+                page = typed(&self.client.call(STATUS, "ListDevices", request.clone()).await?)?;
+            }
+            answer.clear();
+            answer.transcode_from(&sums.finish()).map_err(|error| CliError::Answer(error.to_string()))?;
+        }
         let counts = entries(&answer, "counts");
         let rows =
             counts.iter().take(limit as usize).map(|count| Value::facts(count, self.format.spelling()));
@@ -131,6 +147,37 @@ impl CommandContext {
             }
         }
         None
+    }
+}
+
+/// The pages of a count that needs several calls.
+#[derive(Default)]
+struct CountSums {
+    devices: BTreeMap<String, u64>,
+    rest: pb::ListDeviceSummariesResponse,
+}
+
+impl CountSums {
+    /// Returns the token of the next page, if there is one.
+    fn add(&mut self, page: pb::ListDeviceSummariesResponse) -> Option<String> {
+        for count in page.counts {
+            *self.devices.entry(count.value).or_default() += count.devices;
+        }
+        self.rest.errors += page.errors;
+        self.rest.without_value += page.without_value;
+        if self.rest.error.is_empty() {
+            self.rest.error = page.error;
+        }
+        Some(page.next_page_token).filter(|token| !token.is_empty())
+    }
+
+    /// The counts and notes that a single call would have returned.
+    fn finish(self) -> pb::ListDeviceSummariesResponse {
+        let mut counts: Vec<_> =
+            self.devices.into_iter().map(|(value, devices)| pb::DeviceCount { value, devices }).collect();
+        counts.sort_by_key(|count| Reverse(count.devices));
+        let others = counts.drain(COUNTED_MAX.min(counts.len())..).map(|count| count.devices).sum();
+        pb::ListDeviceSummariesResponse { counts, others, ..self.rest }
     }
 }
 
@@ -198,6 +245,26 @@ mod tests {
             assert!(table.contains("| are0a1n5hut63eq735v8 | riga-north-pump-000123 |"), "{table}");
             assert!(width < 80 || table.contains("| DISABLED | SILENT |"), "{table}");
         }
+    }
+
+    #[test]
+    fn the_pages_of_a_count_are_added_up() {
+        let page = |values: std::ops::Range<usize>, text: &str| pb::ListDeviceSummariesResponse {
+            counts: values.map(|it| pb::DeviceCount { value: format!("{it:04}"), devices: 2 }).collect(),
+            errors: 1,
+            error: text.to_owned(),
+            without_value: 3,
+            next_page_token: text.to_owned(),
+            ..Default::default()
+        };
+        let mut sums = CountSums::default();
+        assert_eq!(sums.add(page(0..1000, "first")).as_deref(), Some("first"));
+        assert_eq!(sums.add(page(999..1005, "")), None);
+        let all = sums.finish();
+        let first: Vec<_> = all.counts[..2].iter().map(|it| (it.value.as_str(), it.devices)).collect();
+        assert_eq!(first, [("0999", 4), ("0000", 2)]);
+        assert_eq!((all.counts.len(), all.others, all.without_value), (1000, 10, 6));
+        assert_eq!((all.errors, all.error.as_str()), (2, "first"));
     }
 
     fn optional_headings(row: &str, reads_reports: bool) -> Vec<&'static str> {

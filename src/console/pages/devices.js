@@ -1,6 +1,6 @@
 // All devices: found by a part of their name, id or label, or by an expression; sorted, counted and selected.
 
-import { events, get } from '../api.js';
+import { events } from '../api.js';
 import { mayEdit, mayReadMessages } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { howLong, number } from '../format.js';
@@ -12,6 +12,7 @@ import { copyButton } from '../parts/copy.js';
 import { allMatching, exportDevices } from '../parts/device_export.js';
 import { importDevices } from '../parts/device_import.js';
 import { devicesById, queryIfSmall, textSearch } from '../parts/device_lookup.js';
+import { countDevices, findDevices } from '../parts/device_search.js';
 import { folderNote, nameWithFolder } from '../parts/folders.js';
 import { choice, field, form, segments } from '../parts/form.js';
 import { newDevice } from '../parts/new_device.js';
@@ -276,12 +277,12 @@ class List {
     const order = this.wanted.order || 'NATURAL';
     this.sorting.value = `${order} ${descending}`;
     const asked = { ...this.conditions(), order, descending, pageSize: PAGE_SIZE };
-    const ask = (query) => get('/rookery/v1/devices', query, AbortSignal.any([signal, this.signal]));
+    const either = AbortSignal.any([signal, this.signal]);
     let [answer, counted] = [];
     try {
       [answer, counted] = await Promise.all([
-        ask({ ...asked, pageToken: after }),
-        countBy && ask({ ...this.conditions(), countBy }),
+        findDevices({ ...asked, pageToken: after }, either),
+        countBy && countDevices({ ...this.conditions(), countBy }, either),
       ]);
     } catch (error) {
       // Something newer was asked for, or the page was left.
@@ -358,14 +359,16 @@ class List {
     return { title, head: make('button.sort', { onclick }, title), sorted };
   }
 
-  draw({ devices: found, total, nextPageToken }, tokens) {
+  draw({ devices: found, total: counted, totalUnknown, nextPageToken }, tokens) {
     const { page, order, descending } = this.wanted;
-    const text = t('devices.count', { n: total });
+    const total = totalUnknown ? (page - 1) * PAGE_SIZE + found.length : counted;
+    const isOpenEnded = totalUnknown && Boolean(nextPageToken);
+    const text = t(isOpenEnded ? 'devices.at_least' : 'devices.count', { n: total });
     if (this.count.textContent !== text) this.count.textContent = text;
     const drawn = JSON.stringify([found, page, total, nextPageToken, order, descending, isOutdated]);
     if (drawn === this.drawn) return;
     this.drawn = drawn;
-    this.selection?.offer(found, total);
+    this.selection?.offer(found, isOpenEnded ? Infinity : total);
     if (!found.length) {
       fill(
         this.place,
@@ -393,7 +396,7 @@ class List {
             { disabled: page === 1, onclick: () => turn(tokens[page - 2] === undefined ? 1 : page - 1) },
             t('pages.previous'),
           ),
-          make('span', t('pages.here', { page, pages })),
+          make('span', t('pages.here', { page, pages: isOpenEnded ? '…' : pages })),
           make('button.button', { disabled: !nextPageToken, onclick: () => turn(page + 1) }, t('pages.next')),
         ),
     );

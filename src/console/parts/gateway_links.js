@@ -7,6 +7,7 @@ import { nameOf, pageOf } from '../kinds.js';
 import { link } from '../router.js';
 import { ageNote } from './age.js';
 import { devicesById } from './device_lookup.js';
+import { findDevices } from './device_search.js';
 import { findDevice } from './entity_lookup.js';
 import { failure } from './notice.js';
 import { OUTPUTS_PATH, outputLink } from './outputs.js';
@@ -36,7 +37,7 @@ async function labelledWith({ id, registryId }, key, value, signal) {
   const where = `device.labels[${quote(key)}] == ${quote(value)} && device.id != ${quote(id)}`;
   // The text search ignores case, but spares the expression for nearly all devices.
   const query = { registryId, search: `${key}=${value}`, where, skipTotal: true, pageSize: SHOWN };
-  const { devices } = await get('/rookery/v1/devices', query, signal);
+  const { devices } = await findDevices(query, signal);
   const all = make('a', { href: link('devices', { registryId, where }) }, t('gateway.all'));
   return devices.length ? [...devices.map(deviceLink), all] : [];
 }

@@ -1,10 +1,11 @@
 // The dialog that starts a rollout: a form, and then a dry run that shows how many devices match.
 
-import { changeOnce, get, trial } from '../api.js';
+import { changeOnce, trial } from '../api.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { written } from '../json.js';
 import { GENERATED_ID_PART_MIN } from './device_lookup.js';
+import { countDevices } from './device_search.js';
 import { openDialog } from './dialog.js';
 import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake, segments } from './form.js';
@@ -55,8 +56,7 @@ function expressionOf({ search = '', where = '' }) {
  * @param {string} registryId
  * @returns {Promise<number>}
  */
-const totalOf = async (search, registryId) =>
-  (await get('/rookery/v1/devices', { ...search, registryId, pageSize: 1 })).total;
+const totalOf = async (search, registryId) => (await countDevices({ ...search, registryId, countBy: 'true' })).total;
 
 /**
  * A rollout starts each device when the device connects, so its condition cannot keep the list's online filter.

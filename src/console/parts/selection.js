@@ -103,7 +103,7 @@ export class DeviceSelection {
   /**
    * The boxes of the page that is about to be shown.
    * @param {Device[]} devices
-   * @param {number} total
+   * @param {number} total infinite if it is unknown
    */
   offer(devices, total) {
     this.boxes.clear();
@@ -153,8 +153,9 @@ export class DeviceSelection {
     /** @type {(text: string, onclick: () => void) => HTMLElement} */
     const button = (text, onclick) => make('button.button.small', { onclick }, text);
     const hadFocus = this.buttons.contains(document.activeElement);
+    const all = Number.isFinite(this.total) ? t('selection.all', { n: this.total }) : t('selection.all_found');
     const buttons = n > 0 && [
-      n < this.total && button(t('selection.all', { n: this.total }), () => this.takeAll()),
+      n < this.total && button(all, () => this.takeAll()),
       Object.keys(ACTIONS).map((key) => button(t(`selection.do.${key}`), () => this.open(key))),
       button(t('selection.clear'), () => this.clear()),
     ];

@@ -1,6 +1,7 @@
 """Finding and counting devices by expressions."""
 
 from fleet_calls import Fleet
+from nodes import Node
 from plant import REGISTRY
 from rest import INVALID_ARGUMENT, PERMISSION_DENIED
 from stage import same, until
@@ -10,9 +11,9 @@ def pumps(*numbers):
     return [f"pump-{number}" for number in numbers]
 
 
-def reporting(stage):
+def reporting(stage, node=None):
     """d1 is in sync, d2 is not, the state of d3 is no object, and d4 has nothing."""
-    fleet = Fleet(stage)
+    fleet = Fleet(stage, node)
     fleet.registry["devices"][1]["labels"] = {"hall": "south", "role": "spare"}
     fleet.change()
     for device, interval, firmware in (("d1", 30, "2"), ("d2", 60, "beta")):
@@ -150,6 +151,21 @@ def pages_and_orders(stage):
     present = joined(order="PRESENCE")
     same((present[0], len(set(present)), len(present)), ("pump-3", 18, 18))
     same(joined(order="PRESENCE", descending="true")[-1], "pump-3")
+
+
+def out_of_time(stage):
+    """A long search ended with DEADLINE_EXCEEDED. With tiny thresholds, each call examines one device."""
+    fleet = reporting(stage, Node(stage, settings={"ROOKERY_TEST_THRESHOLDS": "tiny"}).up())
+    where = "state.interval >= 30"
+    first = fleet.search(where=where, order="NATURAL", descending="true")
+    assert first["totalUnknown"] and first["nextPageToken"] and not first.get("devices"), first
+    same([it["id"] for it in fleet.found(where=where, order="NATURAL", descending="true")], ["d2", "d1"])
+    same([it["id"] for it in fleet.node.json("device", "find", "--where", where)], ["d1", "d2"])
+    counted = fleet.node.json("device", "find", "--count-by", "state.net.up")
+    same(counted, [{"value": "true", "devices": 2}])
+    for option in (("--where", where), ("--count-by", "state.net.up")):
+        notes = fleet.node.attempt("device", "find", *option).stderr
+        assert "skipped 1 device for which the expression failed; first error: device d3" in notes, notes
 
 
 def viewers_do_not_see_twins(stage):

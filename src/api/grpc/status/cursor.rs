@@ -22,11 +22,13 @@ pub struct SearchTotals {
 pub struct DeviceCursor {
     pub last: SortValues,
     pub totals: SearchTotals,
+    /// Whether a scan of all devices has run out of time, so that later pages do not try it again.
+    pub is_too_large: bool,
 }
 
 impl DeviceCursor {
     pub fn encode(&self, order: DeviceOrder) -> String {
-        let (kind, Self { last, totals }) = (token_kind(order), self);
+        let (kind, Self { last, totals, .. }) = (token_kind(order, self.is_too_large), self);
         let SortValues { name, id, .. } = last;
         match order.by {
             Order::Unspecified => {
@@ -44,9 +46,7 @@ impl DeviceCursor {
     /// `None` if the fields are not those of a token of this order.
     pub fn parse(fields: &[&str], order: DeviceOrder) -> Option<Self> {
         let [kind, name, id, ref rest @ ..] = *fields else { return None };
-        if kind != token_kind(order) {
-            return None;
-        }
+        let is_too_large = [false, true].into_iter().find(|it| kind == token_kind(order, *it))?;
         let (mut last, mut totals) = (
             SortValues { name: name.into(), id: id.into(), ..SortValues::default() },
             SearchTotals::default(),
@@ -61,12 +61,12 @@ impl DeviceCursor {
             (Order::Registry, &[name, id]) => {
                 (last.registry_name, last.registry_id) = (name.into(), id.into())
             }
-            (Order::Presence, &[is_online, since_ns]) => {
+            (Order::Latest | Order::Presence, &[is_online, since_ns]) => {
                 (last.is_online, last.since_ns) = (is_online.parse().ok()?, since_ns.parse().ok()?);
             }
             _ => return None,
         }
-        Some(Self { last, totals })
+        Some(Self { last, totals, is_too_large })
     }
 
     /// The position in the default order.
@@ -75,8 +75,9 @@ impl DeviceCursor {
     }
 }
 
-fn token_kind(order: DeviceOrder) -> String {
-    format!("{}{}", if order.is_descending { 'd' } else { 'a' }, i32::from(order.by))
+fn token_kind(order: DeviceOrder, is_too_large: bool) -> String {
+    let kind = format!("{}{}", if order.is_descending { 'd' } else { 'a' }, i32::from(order.by));
+    if is_too_large { kind.to_ascii_uppercase() } else { kind }
 }
 
 #[cfg(test)]
@@ -93,6 +94,7 @@ mod tests {
         let cursor = DeviceCursor {
             last: SortValues { name, id, registry_name, registry_id, is_online: true, since_ns: u64::MAX },
             totals: SearchTotals { total: Some(u64::MAX), errors: u64::MAX, failed_device },
+            is_too_large: true,
         };
         for by in [Order::Unspecified, Order::Natural, Order::Registry, Order::Presence] {
             let order = DeviceOrder { by, is_descending: false };

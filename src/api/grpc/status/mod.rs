@@ -1,8 +1,8 @@
 //! `rookery.fleet.v1.StatusService`: device presence, connection diagnosis and warnings.
 //!
 //! [`list`] finds devices in the [`directory`], with a [`scan`] for expressions, and pages through an [`order`] with a
-//! [`cursor`]. [`device`] and [`backend`] diagnose one client from the [`events`] on all nodes, and [`denied_topic`]
-//! consults the topic rules. [`counts`] and [`warnings`] report on the whole fleet.
+//! [`cursor`], within a [`time_limit`]. [`device`] and [`backend`] diagnose one client from the [`events`] on all
+//! nodes, and [`denied_topic`] consults the topic rules. [`counts`] and [`warnings`] report on the whole fleet.
 
 mod backend;
 mod counts;
@@ -12,8 +12,11 @@ mod device;
 mod directory;
 mod events;
 mod list;
+#[cfg(test)]
+mod list_tests;
 mod order;
 pub(super) mod scan;
+pub mod time_limit;
 mod warnings;
 
 use std::cmp::Reverse;
@@ -37,6 +40,7 @@ use crate::api::convert::session::SessionParts;
 
 use self::directory::DirectoryCache;
 use self::list::DeviceListing;
+use self::time_limit::ScanTimeLimit;
 use crate::api::names;
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::diagnosis::anonymous;
@@ -67,8 +71,9 @@ impl StatusService for StatusApi {
         let (call, request) = accept(request)?;
         let (catalog, is_stale) =
             (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
+        let time_limit = ScanTimeLimit::of_call(call.timeout);
         let (listing, known) = (
-            DeviceListing { request, reader: call.caller.token, catalog, is_stale },
+            DeviceListing { request, reader: call.caller.token, catalog, is_stale, time_limit },
             Arc::clone(&self.directory),
         );
         let runtime = tokio::runtime::Handle::current();

@@ -7,11 +7,14 @@ use rookery_engine::domain::catalog::{Catalog, Device};
 use rookery_engine::domain::hex;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::list_device_summaries_request::Order;
+use rookery_thresholds::Threshold;
 use sha2::{Digest as _, Sha256};
 use smol_str::{SmolStr, format_smolstr};
 
 /// Two names and two IDs would not fit into a page token, so a hash replaces the rest of a longer registry ID.
 const REGISTRY_ID_PREFIX: usize = 32;
+/// How many devices [`DeviceOrder::sorted`] selects in one pass over all.
+const SORTED_AT_ONCE: Threshold = Threshold::new(50_000, 3);
 
 /// The values that determine a device's place in a listing. An order leaves the values that it ignores empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -35,7 +38,7 @@ pub struct DeviceOrder {
 
 impl DeviceOrder {
     pub fn of(request: &pb::ListDeviceSummariesRequest) -> Self {
-        let by = request.order();
+        let by = if request.count_by.is_empty() { request.order() } else { Order::Unspecified };
         Self { by, is_descending: request.descending && !matches!(by, Order::Unspecified | Order::Latest) }
     }
 
@@ -63,7 +66,7 @@ impl DeviceOrder {
     pub fn first<'a>(
         self,
         catalog: &Catalog,
-        devices: &'a [Arc<Device>],
+        devices: &[&'a Arc<Device>],
         after: Option<&SortValues>,
         count: usize,
     ) -> Vec<&'a Arc<Device>> {
@@ -84,7 +87,22 @@ impl DeviceOrder {
                 last.1 = position;
             }
         }
-        first.into_sorted_vec().into_iter().map(|(_, position)| &devices[position]).collect()
+        first.into_sorted_vec().into_iter().map(|(_, position)| devices[position]).collect()
+    }
+
+    /// The devices that sort after `after`, in order. Sorts only as far as the caller iterates.
+    pub fn sorted<'a>(
+        self,
+        catalog: &'a Catalog,
+        devices: Vec<&'a Arc<Device>>,
+        mut after: Option<SortValues>,
+    ) -> impl Iterator<Item = &'a Arc<Device>> {
+        let next_batch = move || {
+            let batch = self.first(catalog, &devices, after.as_ref(), SORTED_AT_ONCE.get());
+            after = Some(self.values(catalog, batch.last()?));
+            Some(batch)
+        };
+        std::iter::from_fn(next_batch).flatten()
     }
 
     /// Replaces `key` with bytes that compare in this order. A zero ends each text, so no key is a prefix of another.

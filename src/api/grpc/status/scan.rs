@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Device};
@@ -25,12 +24,8 @@ use crate::fleet::device_variables;
 
 /// Maximum number of concurrent scans per node. Further scans wait.
 pub const SCANS_MAX: usize = 2;
-/// The timeout of one scan, unless [`TIME_PER_DEVICE`] allows more.
-const TIME_MAX: Duration = Duration::from_secs(10);
-/// Several times what a simple expression needs, so that a large fleet can be searched.
-const TIME_PER_DEVICE: Duration = Duration::from_micros(40);
 /// Maximum number of `count_by` values in a response.
-const COUNTED_MAX: usize = 1000;
+pub const COUNTED_MAX: usize = 1000;
 /// Values and errors are truncated to this many characters, which bounds the memory for `count_by`.
 const TEXT_CHARACTERS_MAX: usize = 256;
 /// The variables that expose payloads, which viewers may not read.
@@ -51,10 +46,6 @@ pub async fn on_own_thread<T: Send + 'static>(
         Status::resource_exhausted(format!("cannot start a thread for the search: {error}"))
     })?;
     result.await.map_err(|_| Status::internal("the search failed"))?
-}
-
-fn time_limit(devices: usize) -> Duration {
-    TIME_MAX.max(TIME_PER_DEVICE.saturating_mul(u32::try_from(devices).unwrap_or(u32::MAX)))
 }
 
 /// The result for one device.
@@ -80,8 +71,6 @@ pub struct Scan<'a> {
     condition: Option<Expression>,
     counted: Option<Expression>,
     now: Timestamp,
-    begun: Instant,
-    time_max: Duration,
     counts: HashMap<String, u64>,
     without_value: u64,
     pub errors: ScanErrors,
@@ -102,8 +91,6 @@ impl<'a> Scan<'a> {
             condition,
             counted,
             now: clock::now(),
-            begun: clock::monotonic(),
-            time_max: time_limit(catalog.counts().1),
             counts: HashMap::new(),
             without_value: 0,
             errors: ScanErrors::default(),
@@ -148,15 +135,9 @@ impl<'a> Scan<'a> {
     }
 
     /// Whether a device matches. Counts the device's `count_by` value or its error.
-    pub fn matches(&mut self, device: &Device) -> Result<bool, Status> {
+    pub fn matches(&mut self, device: &Device) -> bool {
         if self.expressions().next().is_none() {
-            return Ok(true);
-        }
-        if self.begun.elapsed() > self.time_max {
-            return Err(Status::deadline_exceeded(format!(
-                "the search timed out after {} s: narrow it with a registry or a search text",
-                self.time_max.as_secs()
-            )));
+            return true;
         }
         let is_selected = Cell::new(false);
         match device_variables::evaluate(self.catalog, device, self.now, |it| self.verdict(it, &is_selected))
@@ -165,7 +146,7 @@ impl<'a> Scan<'a> {
                 if let Some(label) = label {
                     *self.counts.entry(label).or_default() += 1;
                 }
-                return Ok(true);
+                return true;
             }
             Err(NoValue::MissingKey(_)) if is_selected.get() => self.without_value += 1,
             Ok(ScanVerdict::Skipped) | Err(NoValue::MissingKey(_)) => {}
@@ -177,24 +158,21 @@ impl<'a> Scan<'a> {
                 self.errors.count = self.errors.count.saturating_add(1);
             }
         }
-        Ok(false)
+        false
     }
 
     /// Takes devices until `count` of them match, and returns those.
-    pub fn take<D: AsRef<Device>>(
+    pub fn take<'d>(
         &mut self,
-        devices: &mut impl Iterator<Item = D>,
+        devices: &mut impl Iterator<Item = &'d Arc<Device>>,
         count: usize,
-    ) -> Result<Vec<D>, Status> {
-        let mut found = Vec::new();
-        while found.len() < count
-            && let Some(device) = devices.next()
-        {
-            if self.matches(device.as_ref())? {
-                found.push(device);
-            }
-        }
-        Ok(found)
+    ) -> Vec<&'d Arc<Device>> {
+        devices.filter(|device| self.matches(device)).take(count).collect()
+    }
+
+    /// The number of distinct values of `count_by` so far.
+    pub fn values_counted(&self) -> usize {
+        self.counts.len()
     }
 
     /// A response with the counts and expression errors.
@@ -242,12 +220,4 @@ fn count_label(value: &Datum) -> Result<String, NoValue> {
 
 fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARACTERS_MAX).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_time_limit_grows_with_a_large_fleet() {
-        assert_eq!([0, 200_000, 1_000_000].map(|devices| super::time_limit(devices).as_secs()), [10, 10, 40]);
-    }
 }

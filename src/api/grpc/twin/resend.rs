@@ -24,6 +24,7 @@ use tonic::Status;
 
 use crate::api::error::ApiError;
 use crate::api::grpc::status::scan::{Scan, on_own_thread};
+use crate::api::grpc::status::time_limit::ScanTimeLimit;
 use crate::api::page_token::{decode_token, keyed_token};
 use crate::api::validate::subtopic;
 
@@ -60,11 +61,13 @@ pub(super) async fn to_device(
 pub(super) async fn to_matching(
     catalog: &CatalogHandle,
     permits: &Arc<Semaphore>,
+    time_limit: ScanTimeLimit,
     mut request: pb::ResendInRegistryRequest,
 ) -> Result<pb::ResendResponse, Status> {
     request.parts = checked_parts(request.parts)?;
     let (view, is_dry_run) = (current_view(catalog).await?, request.dry_run);
-    let (batches, mut response) = on_own_thread(permits, move || select_page(&view, request)).await?;
+    let (batches, mut response) =
+        on_own_thread(permits, move || select_page(&view, request, time_limit)).await?;
     if !is_dry_run && response.configs > 0 {
         wait_for_spool(catalog).await?;
         response.configs = batches.send(catalog).await?;
@@ -94,6 +97,7 @@ async fn current_view(catalog: &CatalogHandle) -> Result<Catalog, ApiError> {
 fn select_page(
     view: &Catalog,
     request: pb::ResendInRegistryRequest,
+    time_limit: ScanTimeLimit,
 ) -> Result<(ConfigBatches, pb::ResendResponse), Status> {
     let registry = view.require_registry(&request.registry_id).map_err(ApiError::from)?.id.clone();
     let start = page_start(&request.page_token).map_err(ApiError::from)?;
@@ -101,12 +105,17 @@ fn select_page(
     let mut scan = Scan::new(&search, view)?;
     let devices = view.devices_after(&registry, start.as_ref().map(|(at, id)| (*at, id.as_str())));
     let (mut batches, mut response) = (ConfigBatches::new(registry), pb::ResendResponse::default());
+    // This deadline leaves time to send the page.
+    let deadline = time_limit.for_all();
     for (examined, device) in (1..).zip(devices) {
-        if !device.is_disabled && !device.device_type.is_application() && scan.matches(device)? {
+        if !device.is_disabled && !device.device_type.is_application() && scan.matches(device) {
             response.devices += 1;
             batches.add(view, device, &request.parts);
         }
-        if examined >= PAGE_DEVICES_MAX.get() || batches.topics.len() >= PAGE_COMMANDS_MAX.get() {
+        if examined >= PAGE_DEVICES_MAX.get()
+            || batches.topics.len() >= PAGE_COMMANDS_MAX.get()
+            || clock::monotonic() >= deadline
+        {
             response.next_page_token =
                 keyed_token(&[&TOKEN_KIND, &device.created_at.nanoseconds, &device.id]);
             break;
