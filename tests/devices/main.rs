@@ -413,6 +413,8 @@ cases!(budget {
     waiting_publisher_pings_leaves_and_returns,
     waiting_uploads_outlast_their_keep_alive_leave_and_return,
     small_messages_behind_lagging_subscribers_ping_leave_and_return,
+    slow_subscribers_delay_only_their_own_tenant_and_status_names_them,
+    backlog_of_a_shared_subscription_waits_on_disk,
     a_low_total_leaves_slow_subscribers_the_kernels_buffers,
     states_and_queues_wait_but_are_complete,
     other_clients_are_read_during_a_long_burst,

@@ -193,6 +193,38 @@ def small_messages_behind_lagging_subscribers_ping_leave_and_return(stage):
         same(display.take(300), [*numbers(300)[1:], "back"])
 
 
+def slow_subscribers_delay_only_their_own_tenant_and_status_names_them(stage):
+    """They took all credit, so other tenants got two large messages or queue pages a second."""
+    node = FilledNode(stage, limit_bytes=256 << 20)
+    node.run("broker", "create", "other", "--id", "other", "--password", PASSWORD)
+    archive = RawClient.connected(node, "other", "archive", password=PASSWORD, is_kept=True).subscribe("files")
+    gateway, backend = RawClient.connected(node, "other", password=PASSWORD), node.client()
+    with lagging_subscribers(node):
+        node.fill(76)
+        waits = node.metric("memory_waits_total")
+        until(lambda: backend.publish("probe", ["x"]) or node.metric("memory_waits_total") > waits, "a small message waits")
+        backend.send(*burst(backend, 20, size=40_000))
+        gateway.publish("files", numbers(100), size=20_000)
+        same(archive.take(100), numbers(100))
+
+        def notices():
+            found = {it["kind"]: {case["entity_id"] for case in it["cases"]} for it in node.json("status")["notices"]}
+            return "waiting_for_memory" in found and found
+
+        same(until(notices, "the notice"), {"waiting_for_memory": {"lab"}, "large_backlog": {"lab"}})
+
+
+def backlog_of_a_shared_subscription_waits_on_disk(stage):
+    """Workers loaded 8 MiB each, until the node disconnected most of them."""
+    node = FilledNode(stage, limit_bytes=128 << 20)
+    worker, scanner = node.client("worker", is_kept=True).subscribe("$share/ocr/scans"), node.client()
+    node.fill(70)
+    scanner.publish("scans", numbers(30), size=200_000)
+    time.sleep(1)
+    assert 0 < node.metric("messages_sent_total") <= 12
+    same(worker.take(30), numbers(30))
+
+
 def a_low_total_leaves_slow_subscribers_the_kernels_buffers(stage):
     """The total counted data that the kernel had held before, so subscribers lost half of a burst."""
     node = FilledNode(stage, settings={"ROOKERY_LIMITS__OUTBOXES_BYTES_MAX": "8 MiB"})
