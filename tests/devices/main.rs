@@ -433,7 +433,7 @@ cases!(memory_bounds {
 
 cases!(new_subscribers { states_exceed_the_queue, monitoring_of_many_devices, states_of_a_large_fleet });
 
-cases!(spool { a_retained_feed_is_paced_and_arrives_whole });
+cases!(spool { a_retained_feed_is_paced_and_arrives_whole, the_last_write_wins_on_whichever_node_it_waits });
 
 cases!(tracing {
     outcome_of_each_publish,
