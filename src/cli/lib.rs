@@ -15,6 +15,7 @@
 //! [`kubernetes`] calls the Kubernetes API, and [`resource_keys`] converts the settings of outputs, issuers and
 //! authenticators. [`generated_certificate`] creates client certificates. [`registry_settings`] lists the settings
 //! that only registries have. [`new_file`] creates files atomically, and [`empty_selectors`] rejects empty flags.
+//! [`short_tree`] parses frequent commands faster.
 //!
 //! Exit codes: 0 success; 1 failure; 2 usage error; 3 `apply --dry-run` found changes; 4 a backup lacks its queues.
 
@@ -53,6 +54,7 @@ mod rollout_file;
 mod sealed;
 mod secret;
 mod session_settings;
+mod short_tree;
 mod source;
 mod tree;
 
@@ -60,7 +62,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use rookery_engine::store::Formats;
@@ -213,14 +215,17 @@ fish:                               rookery completion fish > ~/.config/fish/com
 impl Cli {
     /// Parses the command line. Prints and exits on a usage error, `--help` or `--version`.
     pub fn from_command_line() -> Self {
-        let mut root = command();
-        let matches = root.try_get_matches_from_mut(std::env::args_os());
-        let matches = matches.unwrap_or_else(|error| help::with_hint(error).exit());
+        let words: Vec<_> = std::env::args_os().collect();
+        let (root, matches) = short_tree::parse(&words).unwrap_or_else(|| {
+            let mut root = command();
+            let matches = root.try_get_matches_from_mut(&words);
+            (root, matches.unwrap_or_else(|error| help::with_hint(error).exit()))
+        });
         if let Some(message) = empty_selectors::find(&root, &matches) {
             exit_with_usage_error(&message);
         }
-        let mqtt =
-            matches.subcommand_matches("mqtt").and_then(ArgMatches::subcommand).map(|(_, inner)| inner);
+        let mqtt = matches.subcommand().filter(|(name, _)| *name == "mqtt");
+        let mqtt = mqtt.and_then(|(_, group)| group.subcommand()).map(|(_, inner)| inner);
         let mut cli = Self {
             sources: SettingSources::of(&matches, mqtt),
             ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
@@ -286,7 +291,10 @@ fn exit_with_usage_error(message: &str) -> ! {
 
 /// Builds the clap command tree. The flags common to all client commands appear only in the top-level help.
 pub fn command() -> clap::Command {
-    let whole = help::grouped(without_client_flags(Cli::command()));
+    with_common_flags(help::grouped(without_client_flags(Cli::command())))
+}
+
+fn with_common_flags(whole: clap::Command) -> clap::Command {
     let common: Vec<Arg> = whole.get_arguments().filter(|flag| flag.is_global_set()).cloned().collect();
     whole.mut_subcommands(|client| match client.get_name() {
         "serve" | "demo" => client,
