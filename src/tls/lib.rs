@@ -29,6 +29,16 @@ pub fn client(versions: &[&'static SupportedProtocolVersion]) -> ConfigBuilder<C
         .expect("the provider has cipher suites for every TLS version")
 }
 
+/// Starts a client configuration that offers X25519 first. The provider's first group is P-384, which is much slower
+/// for both sides. Peers keep that order, because [`peer_server`] accepts no other group.
+fn client_of_any_server() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    let mut provider = CryptoProvider::clone(provider());
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+    ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(rustls::DEFAULT_VERSIONS)
+        .expect("the provider has cipher suites for every TLS version")
+}
+
 /// Starts a server configuration that accepts one key exchange group.
 ///
 /// Given several groups, rustls picks the strongest that the client lists, even if the client sent its key share for

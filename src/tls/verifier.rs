@@ -26,7 +26,7 @@ pub fn client_trusting(
     }
     let algorithms = crate::provider().signature_verification_algorithms;
     let verifier = Arc::new(PinningVerifier { roots, pinned: trusted, algorithms });
-    Ok(crate::client(rustls::DEFAULT_VERSIONS).dangerous().with_custom_certificate_verifier(verifier))
+    Ok(crate::client_of_any_server().dangerous().with_custom_certificate_verifier(verifier))
 }
 
 #[derive(Debug)]
