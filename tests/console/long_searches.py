@@ -17,7 +17,9 @@ def lines(browser, selector):
 def lists_and_counts(stage):
     node = Node(stage, settings={"ROOKERY_TEST_THRESHOLDS": "tiny", "ROOKERY_CLUSTER__LEASE_MS": "10000"}).up()
     devices = [{"name": f"meter-{at}", "labels": {"floor": "ground" if at % 3 else "roof"}} for at in range(105)]
-    node.run("apply", "-f", stage.file("fleet.json", json.dumps({"registries": [{"name": "city", "devices": devices}]})))
+    node.run(
+        "apply", "-f", stage.file("fleet.json", json.dumps({"registries": [{"name": "city", "devices": devices}]}))
+    )
     with Browser(f"https://localhost:{node.ports['api']}") as browser:
         browser.sign_in(TOKEN)
         visit(browser, "devices?where=device.name!='meter-1'&countBy=device.labels.floor")
