@@ -131,8 +131,14 @@ impl Labels {
 
     /// The pairs in order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut parts = self.0.split_terminator(END);
-        std::iter::from_fn(move || parts.next().zip(parts.next()))
+        // For parts this short, a plain loop is faster than `split_terminator`.
+        let mut rest = &*self.0;
+        let mut next_part = move || {
+            let (part, after) = rest.split_at(rest.bytes().position(|byte| char::from(byte) == END)?);
+            rest = &after[1..];
+            Some(part)
+        };
+        std::iter::from_fn(move || next_part().zip(next_part()))
     }
 
     /// The labels whose values differ from those in `base`; `None` unless both sets have the same keys.
