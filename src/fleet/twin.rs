@@ -6,7 +6,7 @@ use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
 use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::domain::twin::{TwinDocument, TwinError, topic};
+use rookery_engine::domain::twin::{TwinDocument, TwinError, is_in_sync, topic};
 
 /// The stored messages of a twin, or of a part of it.
 #[derive(Debug, Clone)]
@@ -53,10 +53,7 @@ impl StoredTwin {
 
     /// Whether the state has every value of the config.
     pub fn is_in_sync(&self) -> bool {
-        let Some(config) = &self.config else { return true };
-        // Firmware often reports a config exactly as it has received it.
-        self.state.as_ref().is_some_and(|state| state.payload == config.payload)
-            || document(Some(config))
-                .is_none_or(|config| config.is_met_by(&document(self.state.as_ref()).unwrap_or_default()))
+        let state = self.state.as_ref().map_or(&[][..], |state| &state.payload[..]);
+        self.config.as_ref().is_none_or(|config| is_in_sync(&config.payload, state))
     }
 }

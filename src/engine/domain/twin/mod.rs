@@ -7,6 +7,9 @@
 
 mod text;
 
+use std::borrow::Cow;
+use std::ops::Deref;
+
 use smol_str::SmolStr;
 
 use super::address::DEVICES;
@@ -37,16 +40,77 @@ pub enum TwinError {
     TooDeep,
 }
 
-/// A JSON object, sorted by key and without duplicates.
+/// A JSON object, sorted by key and without duplicates. `T` holds a key or a scalar.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TwinDocument(Vec<(SmolStr, TwinValue)>);
+pub struct TwinObject<T>(Vec<(T, TwinNode<T>)>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum TwinValue {
-    Object(TwinDocument),
-    List(Vec<TwinValue>),
+enum TwinNode<T> {
+    Object(TwinObject<T>),
+    List(Vec<TwinNode<T>>),
     /// The original JSON text.
-    Scalar(SmolStr),
+    Scalar(T),
+}
+
+/// A document that owns its texts.
+pub type TwinDocument = TwinObject<SmolStr>;
+type TwinValue = TwinNode<SmolStr>;
+
+/// Whether the [difference](TwinDocument::difference) of two payloads is empty. A payload without a document counts as
+/// an empty one. Copies no text, because a search asks this for every device.
+pub fn is_in_sync(config: &[u8], state: &[u8]) -> bool {
+    // Firmware often reports a config exactly as it has received it.
+    config == state
+        || TwinObject::<Cow<'_, str>>::read(config)
+            .ok()
+            .is_none_or(|config| config.is_met_by(&TwinObject::read(state).unwrap_or_default()))
+}
+
+impl<T: Deref<Target = str>> TwinObject<T> {
+    /// Each key and value, with the value that `other` has for that key.
+    fn beside<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a T, &'a TwinNode<T>, Option<&'a TwinNode<T>>)> {
+        let mut rest = other.0.as_slice();
+        self.0.iter().map(move |(key, value)| {
+            while let Some(((other_key, other_value), later)) = rest.split_first() {
+                let order = str::cmp(other_key, key);
+                if order.is_gt() {
+                    break;
+                }
+                rest = later;
+                if order.is_eq() {
+                    return (key, value, Some(other_value));
+                }
+            }
+            (key, value, None)
+        })
+    }
+
+    fn is_met_by(&self, state: &Self) -> bool {
+        self.beside(state).all(|(_, wanted, reported)| match (wanted, reported) {
+            (TwinNode::Object(wanted), Some(TwinNode::Object(reported))) => wanted.is_met_by(reported),
+            _ => reported.is_some_and(|reported| wanted.means(reported)),
+        })
+    }
+}
+
+impl<T: Deref<Target = str>> TwinNode<T> {
+    /// Whether two values are equal, ignoring differences in notation.
+    fn means(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Object(TwinObject(one)), Self::Object(TwinObject(other))) => {
+                one.len() == other.len()
+                    && one.iter().zip(other).all(|(a, b)| *a.0 == *b.0 && a.1.means(&b.1))
+            }
+            (Self::List(one), Self::List(other)) => {
+                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.means(b))
+            }
+            (Self::Scalar(one), Self::Scalar(other)) => is_same_scalar(one, other),
+            _ => false,
+        }
+    }
 }
 
 impl TwinDocument {
@@ -60,27 +124,6 @@ impl TwinDocument {
 
     fn get(&self, key: &str) -> Option<&TwinValue> {
         self.position(key).map(|position| &self.0[position].1)
-    }
-
-    /// Each key and value, with the value that `other` has for that key.
-    fn beside<'a>(
-        &'a self,
-        other: &'a Self,
-    ) -> impl Iterator<Item = (&'a SmolStr, &'a TwinValue, Option<&'a TwinValue>)> {
-        let mut rest = other.0.as_slice();
-        self.0.iter().map(move |(key, value)| {
-            while let Some(((other_key, other_value), later)) = rest.split_first() {
-                let order = other_key.cmp(key);
-                if order.is_gt() {
-                    break;
-                }
-                rest = later;
-                if order.is_eq() {
-                    return (key, value, Some(other_value));
-                }
-            }
-            (key, value, None)
-        })
     }
 
     /// Applies a merge patch (RFC 7396).
@@ -160,14 +203,6 @@ impl TwinDocument {
         });
         Self(differing.collect())
     }
-
-    /// Whether the [difference](Self::difference) is empty. Stops at the first one.
-    pub fn is_met_by(&self, state: &Self) -> bool {
-        self.beside(state).all(|(_, wanted, reported)| match (wanted, reported) {
-            (TwinValue::Object(wanted), Some(TwinValue::Object(reported))) => wanted.is_met_by(reported),
-            _ => reported.is_some_and(|reported| wanted.means(reported)),
-        })
-    }
 }
 
 impl TwinValue {
@@ -185,20 +220,6 @@ impl TwinValue {
                 *self = Self::Object(document);
             }
             _ => *self = patch.clone(),
-        }
-    }
-
-    /// Whether two values are equal, ignoring differences in notation.
-    fn means(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Object(TwinDocument(one)), Self::Object(TwinDocument(other))) => {
-                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.0 == b.0 && a.1.means(&b.1))
-            }
-            (Self::List(one), Self::List(other)) => {
-                one.len() == other.len() && one.iter().zip(other).all(|(a, b)| a.means(b))
-            }
-            (Self::Scalar(one), Self::Scalar(other)) => is_same_scalar(one, other),
-            _ => false,
         }
     }
 }

@@ -9,7 +9,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 use serde_json::value::RawValue;
 
-use super::{TwinDocument, TwinError, is_same_scalar};
+use super::{TwinDocument, TwinError, is_in_sync, is_same_scalar};
 use crate::domain::json_scanner::{DEPTH_MAX, is_common_json};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -219,10 +219,10 @@ fn assert_same_reading(bytes: &[u8]) {
 
 fn assert_same_results(one: &str, other: &str) {
     let [mut one_plain, other_plain] = [one, other].map(|it| PlainDocument::parse(it.as_bytes()).unwrap());
+    assert_eq!(is_in_sync(one.as_bytes(), other.as_bytes()), one_plain.difference(&other_plain).is_empty());
     let [mut one, other] = [one, other].map(|it| TwinDocument::parse(it.as_bytes()).unwrap());
     let difference = one_plain.difference(&other_plain);
     assert_eq!(one.difference(&other).to_string(), difference.to_string());
-    assert_eq!(one.is_met_by(&other), difference.is_empty());
     assert_eq!(one == other, one_plain == other_plain);
     assert_eq!(one.is_applied_in(&other), one_plain.is_applied_in(&other_plain));
     assert_eq!(one.removes_from(&other), one_plain.removes_from(&other_plain));
@@ -236,7 +236,11 @@ fn assert_same_results(one: &str, other: &str) {
     assert_eq!(one.to_string(), one_plain.to_string());
     // Unrelated documents rarely agree, but a merged document agrees with most of its patch.
     assert_eq!(other.is_applied_in(&one), other_plain.is_applied_in(&one_plain));
-    assert_eq!(other.is_met_by(&one), other_plain.difference(&one_plain).is_empty());
+    let [config, state] = [other, one].map(|it| it.to_string());
+    assert_eq!(
+        is_in_sync(config.as_bytes(), state.as_bytes()),
+        other_plain.difference(&one_plain).is_empty()
+    );
 }
 
 /// `PROPTEST_RNG_SEED` sets another seed.

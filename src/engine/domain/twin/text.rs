@@ -1,13 +1,83 @@
 //! Reads and writes the JSON of twin documents.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 
 use serde_json::value::RawValue;
-use smol_str::SmolStr;
 
-use super::{TwinDocument, TwinError, TwinValue};
+use super::{TwinDocument, TwinError, TwinNode, TwinObject, TwinValue};
 use crate::domain::json_scanner::{DEPTH_MAX, JsonScanner, unescaped_length};
+
+impl<'a, T: Deref<Target = str> + From<Cow<'a, str>>> TwinObject<T> {
+    pub(super) fn read(bytes: &'a [u8]) -> Result<Self, TwinError> {
+        if bytes.ends_with(b"\0") {
+            return Err(TwinError::TrailingNul);
+        }
+        let scanned = str::from_utf8(bytes)
+            .ok()
+            .map(JsonScanner::new)
+            .and_then(|mut scanner| TwinNode::scan(&mut scanner).filter(|_| scanner.peek().is_none()));
+        let value = match scanned {
+            Some(value) => value,
+            None => TwinNode::read_by_level(serde_json::from_slice(bytes)?, 0)?,
+        };
+        match value {
+            TwinNode::Object(document) => Ok(document),
+            _ => Err(TwinError::NoObject),
+        }
+    }
+
+    /// If a key is repeated, its last value counts.
+    fn from_written_order(mut entries: Vec<(T, TwinNode<T>)>) -> Self {
+        if !entries.is_sorted_by(|one, other| *one.0 < *other.0) {
+            entries.reverse();
+            entries.sort_by(|one, other| str::cmp(&one.0, &other.0));
+            entries.dedup_by(|one, other| *one.0 == *other.0);
+        }
+        Self(entries)
+    }
+}
+
+impl<'a, T: Deref<Target = str> + From<Cow<'a, str>>> TwinNode<T> {
+    fn scan(scanner: &mut JsonScanner<'a>) -> Option<Self> {
+        Some(match scanner.peek()? {
+            b'{' => {
+                let mut entries = Vec::new();
+                scanner.object(|scanner, key| {
+                    entries.push((T::from(key.unescaped()?), Self::scan(scanner)?));
+                    Some(())
+                })?;
+                Self::Object(TwinObject::from_written_order(entries))
+            }
+            b'[' => {
+                let mut items = Vec::new();
+                scanner.list(|scanner| Self::scan(scanner).map(|item| items.push(item)))?;
+                Self::List(items)
+            }
+            _ => Self::Scalar(T::from(Cow::Borrowed(scanner.scalar()?))),
+        })
+    }
+
+    /// Reads what the scanner declines, or finds its error. Parses each byte once for each level of nesting.
+    fn read_by_level(raw: &'a RawValue, depth: usize) -> Result<Self, TwinError> {
+        let (text, inner) = (raw.get(), |raw| Self::read_by_level(raw, depth + 1));
+        Ok(match text.as_bytes().first() {
+            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
+            Some(b'{') => {
+                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
+                let entries = entries.map(|(key, value)| Ok((T::from(Cow::Owned(key)), inner(value)?)));
+                Self::Object(TwinObject(entries.collect::<Result<_, TwinError>>()?))
+            }
+            Some(b'[') => {
+                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
+                Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
+            }
+            _ => Self::Scalar(T::from(Cow::Borrowed(text))),
+        })
+    }
+}
 
 impl TwinDocument {
     /// Parses a payload.
@@ -15,31 +85,7 @@ impl TwinDocument {
     /// # Errors
     /// [`TwinError`].
     pub fn parse(bytes: &[u8]) -> Result<Self, TwinError> {
-        if bytes.ends_with(b"\0") {
-            return Err(TwinError::TrailingNul);
-        }
-        let scanned = str::from_utf8(bytes)
-            .ok()
-            .map(JsonScanner::new)
-            .and_then(|mut scanner| TwinValue::scan(&mut scanner).filter(|_| scanner.peek().is_none()));
-        let value = match scanned {
-            Some(value) => value,
-            None => TwinValue::read_by_level(serde_json::from_slice(bytes)?, 0)?,
-        };
-        match value {
-            TwinValue::Object(document) => Ok(document),
-            _ => Err(TwinError::NoObject),
-        }
-    }
-
-    /// If a key is repeated, its last value counts.
-    fn from_written_order(mut entries: Vec<(SmolStr, TwinValue)>) -> Self {
-        if !entries.is_sorted_by(|one, other| one.0 < other.0) {
-            entries.reverse();
-            entries.sort_by(|one, other| one.0.cmp(&other.0));
-            entries.dedup_by(|one, other| one.0 == other.0);
-        }
-        Self(entries)
+        Self::read(bytes)
     }
 
     fn write(&self, json: &mut String) {
@@ -63,43 +109,6 @@ impl TwinDocument {
 }
 
 impl TwinValue {
-    fn scan(scanner: &mut JsonScanner<'_>) -> Option<Self> {
-        Some(match scanner.peek()? {
-            b'{' => {
-                let mut entries = Vec::new();
-                scanner.object(|scanner, key| {
-                    entries.push((SmolStr::new(key.unescaped()?), Self::scan(scanner)?));
-                    Some(())
-                })?;
-                Self::Object(TwinDocument::from_written_order(entries))
-            }
-            b'[' => {
-                let mut items = Vec::new();
-                scanner.list(|scanner| Self::scan(scanner).map(|item| items.push(item)))?;
-                Self::List(items)
-            }
-            _ => Self::Scalar(scanner.scalar()?.into()),
-        })
-    }
-
-    /// Reads what the scanner declines, or finds its error. Parses each byte once for each level of nesting.
-    fn read_by_level(raw: &RawValue, depth: usize) -> Result<Self, TwinError> {
-        let (text, inner) = (raw.get(), |raw| Self::read_by_level(raw, depth + 1));
-        Ok(match text.as_bytes().first() {
-            Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
-            Some(b'{') => {
-                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
-                let entries = entries.map(|(key, value)| Ok((SmolStr::new(key), inner(value)?)));
-                Self::Object(TwinDocument(entries.collect::<Result<_, TwinError>>()?))
-            }
-            Some(b'[') => {
-                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
-                Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
-            }
-            _ => Self::Scalar(text.into()),
-        })
-    }
-
     fn write(&self, json: &mut String) {
         match self {
             Self::Object(document) => document.write(json),
