@@ -267,11 +267,19 @@ impl TryFrom<MembershipRecord> for Membership {
 
 /// Encodes a log entry.
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
+    /// The tag of [`EntryRecord::batch`].
+    const BATCH_TAG: u32 = 2;
     let mut record =
         EntryRecord { log_id: Some(LogIdRecord::from(&entry.log_id)), batch: None, membership: None };
     match &entry.payload {
         EntryPayload::Blank => {}
-        EntryPayload::Normal(payload) => record.batch = Some(CommandBatch::clone(&payload.0)),
+        // The batch is the last field of such a record. Appending it spares a clone of every command.
+        EntryPayload::Normal(payload) => {
+            let (batch, mut bytes): (&CommandBatch, _) = (&payload.0, encode(&record));
+            bytes.reserve_exact(prost::encoding::message::encoded_len(BATCH_TAG, batch));
+            prost::encoding::message::encode(BATCH_TAG, batch, &mut bytes);
+            return bytes;
+        }
         EntryPayload::Membership(membership) => record.membership = Some(membership.into()),
     }
     encode(&record)

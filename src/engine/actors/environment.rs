@@ -96,6 +96,7 @@ impl Foundation {
             queues: self.queue_signals.clone(),
             topics,
             is_replaying: false.into(),
+            stored_routes: parking_lot::Mutex::default(),
         }
     }
 

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
@@ -23,8 +24,10 @@ use crate::actors::address::own_node::OwnNode;
 use crate::actors::address::post::post_always;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
+use crate::actors::message::route::Route;
 use crate::actors::message::{OutgoingMessage, author};
-use crate::actors::routing::{fan_out, lookup};
+use crate::actors::routing::fan_out;
+use crate::actors::routing::log_routes::{LogRoute, StoredRoutes};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
 use crate::actors::space::table::Spaces;
@@ -71,6 +74,7 @@ pub struct Observer {
     pub topics: TopicOptions,
     /// Whether the node is replaying its log at startup, when there is no connection to deliver to.
     pub is_replaying: AtomicBool,
+    pub stored_routes: Mutex<StoredRoutes>,
 }
 
 impl ApplyObserver for Observer {
@@ -80,27 +84,35 @@ impl ApplyObserver for Observer {
         }
         match event {
             Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
-                let author = match origin.and_then(|session| catalog.session(session)) {
-                    Some(session) => Some(ClientName::new(&session.principal, &session.client_id)),
-                    None => author::of_stored(catalog, space, topic, publisher.as_ref())
-                        .map(|id| ClientName { login: id.into(), client_id: SmolStr::default() }),
-                };
-                let publisher = origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from);
-                let properties = Properties::from_checked(properties);
-                let fewer = properties.without_unsendable();
-                let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
-                let message = OutgoingMessage::new(payload, properties, *qos);
-                self.deliver(
-                    catalog,
-                    space,
-                    (topic, true),
-                    &OutgoingMessage {
+                let session = origin.and_then(|session| catalog.session(session));
+                let follow = |route: &LogRoute| {
+                    self.note_spooled(catalog, space, route, payload.len());
+                    let Some(route) = &route.connections else { return };
+                    let author = match &session {
+                        Some(session) => Some(ClientName::new(&session.principal, &session.client_id)),
+                        None => author::of_stored(catalog, space, topic, publisher.as_ref())
+                            .map(|id| ClientName { login: id.into(), client_id: SmolStr::default() }),
+                    };
+                    let properties = Properties::from_checked(properties);
+                    let fewer = properties.without_unsendable();
+                    let properties = fewer.as_deref().map_or(properties, Properties::from_checked);
+                    let message = OutgoingMessage {
                         retain: topic.is_custom(),
-                        publisher,
+                        publisher: origin.filter(|session| self.is_own(*session)).map(OutboxSlot::from),
                         author: author.as_ref(),
-                        ..message
-                    },
-                );
+                        ..OutgoingMessage::new(payload, properties, *qos)
+                    };
+                    self.deliver_along(catalog, route, &message);
+                };
+                // A connected client's command does nothing else, so no event that invalidates routes is outstanding.
+                let is_connected = origin.is_some_and(|id| id.node != 0) && session.is_some();
+                match self.live_space(space) {
+                    Some(space) if is_connected => {
+                        self.stored_routes.lock().with_route(&space, topic, catalog, follow)
+                    }
+                    Some(space) => follow(&LogRoute::new(&space, topic, true, catalog)),
+                    None => {}
+                }
             }
             Event::NamesChanged { registry } => self.forget_routes(&SpaceId::Registry(registry.clone())),
             Event::RightsChanged { registry, device } => {
@@ -220,6 +232,25 @@ impl Observer {
         Some(session.node) == self.own_node.get()
     }
 
+    /// A space that may have subscribers. Like the items of a snapshot's spool, replayed messages do not pace the
+    /// publishers that connect later.
+    fn live_space(&self, space: &SpaceId) -> Option<Arc<Space>> {
+        if self.is_replaying.load(Ordering::Acquire) { None } else { self.spaces.find(space) }
+    }
+
+    /// Charges the space for the copies of a stored message that the spool takes to queues.
+    fn note_spooled(&self, catalog: &Catalog, space: &SpaceId, route: &LogRoute, payload_bytes: usize) {
+        // All outputs together get one append, so matching their topics would not be worth the lock's time.
+        if route.queue_count > 0 || catalog.outputs_of(space).next().is_some() {
+            self.spaces.store_pacing.note_spooled(
+                space,
+                catalog.stamp(),
+                route.queue_count.max(1),
+                payload_bytes,
+            );
+        }
+    }
+
     /// Delivers a message from the catalog to this node's connections. Queues get it separately, through the spool.
     fn deliver(
         &self,
@@ -228,25 +259,20 @@ impl Observer {
         (topic, is_stored): (&CanonicalTopic, bool),
         message: &OutgoingMessage<'_>,
     ) {
-        // Like the items of a snapshot's spool, replayed ones do not pace the publishers that connect later.
-        if self.is_replaying.load(Ordering::Acquire) {
-            return;
+        let Some(space) = self.live_space(space) else { return };
+        let route = LogRoute::new(&space, topic, is_stored || message.qos != QoS::AtMostOnce, catalog);
+        if is_stored {
+            self.note_spooled(catalog, &space.id, &route, message.payload.bytes().len());
         }
-        let Some(space) = self.spaces.find(space) else { return };
-        let is_queued = is_stored || message.qos != QoS::AtMostOnce;
-        let (route, queues) = lookup::matching_here(&space, topic, is_queued, catalog);
-        // All outputs together get one append, so matching their topics would not be worth the lock's time.
-        if is_stored && (queues > 0 || catalog.outputs_of(&space.id).next().is_some()) {
-            self.spaces.store_pacing.note_spooled(
-                &space.id,
-                catalog.stamp(),
-                queues.max(1),
-                message.payload.bytes().len(),
-            );
+        if let Some(route) = &route.connections {
+            self.deliver_along(catalog, route, message);
         }
-        let Some(route) = &route else { return };
-        let turn = catalog.applied_index() as usize
-            + usize::from(home_of_topic(topic.as_str().as_bytes(), u16::MAX));
+    }
+
+    fn deliver_along(&self, catalog: &Catalog, route: &Route, message: &OutgoingMessage<'_>) {
+        // Only shared subscriptions take turns.
+        let topic = if route.groups.is_empty() { "" } else { route.topic.as_str() };
+        let turn = catalog.applied_index() as usize + usize::from(home_of_topic(topic.as_bytes(), u16::MAX));
         fan_out::deliver_own_copy(&self.shards, route, message, turn);
     }
 

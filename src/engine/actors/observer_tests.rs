@@ -1,6 +1,7 @@
 //! Tests of the observer on a catalog without a log.
 
 use super::*;
+use crate::actors::routing::lookup;
 use crate::domain::catalog::{ChangeSubscriptions, Command};
 use crate::domain::device_type::DeviceType;
 use crate::domain::sleeping_fleet::SleepingFleet;
@@ -22,6 +23,7 @@ fn observer(system: &actix_rt::SystemRunner) -> Observer {
         queues: QueueSignals::default(),
         topics: TopicOptions::default(),
         is_replaying: false.into(),
+        stored_routes: parking_lot::Mutex::default(),
     }
 }
 

@@ -103,6 +103,11 @@ impl CanonicalTopic {
         Ok(Self { text: Arc::from(text), class })
     }
 
+    /// As [`Self::parse`], without copying the text.
+    pub(super) fn parse_shared(text: &Arc<str>, registry: &RegistryId) -> Result<Self, AddressError> {
+        Ok(Self { class: classify(text, registry)?, text: Arc::clone(text) })
+    }
+
     /// Wraps a custom topic. The text must be a valid MQTT topic name without a leading `$`.
     pub fn custom(text: &str) -> Self {
         Self { text: Arc::from(text), class: TopicClass::Custom }

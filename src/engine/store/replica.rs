@@ -86,13 +86,23 @@ impl CatalogReplica {
     }
 
     /// Ends a log entry. `previous` is the catalog's index before the entry.
-    fn hash_if_agreed(&self, previous: u64) {
-        if let Some(view) = self.read(|catalog| is_agreed_index(previous, catalog).then(|| catalog.clone())) {
+    fn end_entry(&self, previous: u64) {
+        let agreed = self.read(|catalog| {
+            self.waits.note_due(catalog);
+            is_agreed_index(previous, catalog).then(|| catalog.clone())
+        });
+        if let Some(view) = agreed {
             drop(self.hasher.start(view));
         }
     }
 
-    fn apply_one(&self, position: LogPosition, bytes: &Bytes) -> Result<Outcome, Rejection> {
+    /// `events` is an empty buffer, and is left empty.
+    fn apply_one(
+        &self,
+        position: LogPosition,
+        bytes: &Bytes,
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
         let index = position.index;
         let (command, format) = match wire::decode_command(bytes.clone(), self.formats.newest()) {
             Ok(decoded) => decoded,
@@ -101,18 +111,18 @@ impl CatalogReplica {
                 panic!("the command at log index {index} cannot be applied by this version: {error}")
             }
         };
-        let mut events = Vec::new();
         let mut catalog = self.catalog.write();
         catalog.enter(self.term.load(Ordering::Relaxed), index);
-        catalog.switch_format(format, &mut events);
+        catalog.switch_format(format, events);
         self.snapshot_memory.note_command(&command, &catalog);
-        let result = catalog.apply(position, command, &mut events);
+        let result = catalog.apply(position, command, events);
         if format < FORMAT_5 {
             catalog.finish_expiry_caps();
         }
-        self.announce(catalog, &events);
+        self.announce(catalog, events);
+        events.clear();
         match result {
-            Ok(Outcome::Parts(parts)) => self.apply_one(position, &parts.concat().into()),
+            Ok(Outcome::Parts(parts)) => self.apply_one(position, &parts.concat().into(), events),
             result => result,
         }
     }
@@ -128,12 +138,13 @@ impl Replica for CatalogReplica {
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
         let _applying = self.applying.lock();
         let previous = self.read(Catalog::applied_index);
+        let mut events = Vec::new();
         // One lock per command: readers get their turn in between.
         let responses = (0..)
             .zip(commands)
-            .map(|(offset, command)| self.apply_one(LogPosition { index, offset }, command))
+            .map(|(offset, command)| self.apply_one(LogPosition { index, offset }, command, &mut events))
             .collect();
-        self.hash_if_agreed(previous);
+        self.end_entry(previous);
         responses
     }
 
@@ -149,7 +160,7 @@ impl Replica for CatalogReplica {
         catalog.enter(self.term.load(Ordering::Relaxed), index);
         catalog.node_changed(index, node, epoch, &mut events);
         self.announce(catalog, &events);
-        self.hash_if_agreed(previous);
+        self.end_entry(previous);
     }
 
     fn view(&self, format: u32) -> Box<dyn SnapshotView> {

@@ -82,7 +82,6 @@ impl Waits {
             }
         }
         self.rollout_inbox.applied(catalog, events, crate::clock::now);
-        self.note_due(catalog);
         over
     }
 
@@ -113,7 +112,8 @@ impl Waits {
         self.permissions_changed_at.store(catalog.applied_index(), Ordering::Release);
     }
 
-    fn note_due(&self, catalog: &Catalog) {
+    /// Tells the leader when the next tick is due. Called after each log entry.
+    pub(super) fn note_due(&self, catalog: &Catalog) {
         let due = catalog.next_due();
         if *self.due.borrow() != due {
             self.due.send_replace(due);

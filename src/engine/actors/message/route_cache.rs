@@ -88,7 +88,13 @@ pub struct RouteCache<R> {
 impl<R> Default for RouteCache<R> {
     /// The limits apply until the node has measured its memory.
     fn default() -> Self {
-        let bytes_max = NEW_BYTES_MAX.get() / 4;
+        Self::with_limit(NEW_BYTES_MAX.get() / 4)
+    }
+}
+
+impl<R> RouteCache<R> {
+    /// A cache whose two limits are both `bytes_max`.
+    pub fn with_limit(bytes_max: usize) -> Self {
         Self {
             entries: HashMap::default(),
             hasher: RandomState::new(),

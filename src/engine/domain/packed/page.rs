@@ -99,6 +99,15 @@ impl RowPage {
     /// Replaces the rows at `replaced` with at most one row, whose key must belong at that position.
     pub(super) fn splice(&mut self, replaced: Range<usize>, new: Option<(&[u8], &[u8])>) {
         let view = self.view();
+        // Most updates keep the size of their value, which is the end of its row.
+        if let Some((key, value)) = new
+            && let Some(old) = (replaced.len() == 1).then(|| view.row(replaced.start))
+            && old.value.len() == value.len()
+            && key.strip_prefix(view.prefix) == Some(old.suffix)
+        {
+            let end = self.0.len() - view.rows.len() + view.start_of(replaced.end);
+            return Arc::make_mut(&mut self.0)[end - value.len()..end].copy_from_slice(value);
+        }
         let mut row = Vec::new();
         if let Some((key, value)) = new {
             let Some(suffix) = key.strip_prefix(view.prefix) else {

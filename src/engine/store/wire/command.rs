@@ -49,6 +49,11 @@ use pb::command::Body;
 
 /// The bytes of a command for the log, in the format that the cluster writes.
 pub fn encode_command(command: &Command, format: u32) -> Bytes {
+    if let Command::SetPermanent(message) = command
+        && let Some(bytes) = super::stored_command::encode(message, format)
+    {
+        return bytes;
+    }
     let body = match command {
         Command::Mutate(mutation) => Body::Mutate(mutation_to_wire(mutation)),
         Command::CreateToken(new) => Body::CreateToken(pb::CreateToken {
@@ -133,6 +138,11 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
 /// # Errors
 /// [`WireError`] if it was not written by this version of the server or an older one.
 pub fn decode_command(bytes: Bytes, newest: u32) -> Result<(Command, u32), WireError> {
+    if let Some((message, format)) = super::stored_command::decode(&bytes)
+        && is_known(format, newest)
+    {
+        return Ok((Command::SetPermanent(message), format));
+    }
     let command = pb::Command::decode(bytes)?;
     if !is_known(command.version, newest) {
         return Err(WireError::UnknownVersion { found: command.version, newest_known: newest });
@@ -233,11 +243,16 @@ fn condition_from_wire(new: &pb::CreateToken) -> Result<TokenCondition, WireErro
     }
 }
 
-pub(super) fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
-    let (origin_node, origin_number) = message.origin.map_or((0, 0), |session| {
+/// Packs a session ID into two integers.
+pub(super) fn origin_to_wire(origin: Option<SessionId>) -> (u64, u64) {
+    origin.map_or((0, 0), |session| {
         let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
         (pair(session.node, session.generation), pair(session.shard.into(), session.index))
-    });
+    })
+}
+
+pub(super) fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
+    let (origin_node, origin_number) = origin_to_wire(message.origin);
     pb::SetPermanent {
         space: Some(space_to_wire(&message.space)),
         topic: message.topic.to_string(),
@@ -253,7 +268,7 @@ pub(super) fn permanent_to_wire(message: &SetPermanent) -> pb::SetPermanent {
 }
 
 /// Unpacks a session ID from two integers. Node ID 0 is never assigned, and means `None`.
-fn origin_from_wire(node: u64, number: u64) -> Option<SessionId> {
+pub(super) fn origin_from_wire(node: u64, number: u64) -> Option<SessionId> {
     let parts = |pair: u64| Some((u32::try_from(pair >> 32).ok()?, u32::try_from(pair & 0xffff_ffff).ok()?));
     let ((node, generation), (shard, index)) = (parts(node)?, parts(number)?);
     let shard = u16::try_from(shard).ok()?;

@@ -12,6 +12,10 @@ const LENGTH_DELIMITED: u64 = 2;
 pub(super) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
+    pub(super) fn new(message: &'a [u8]) -> Self {
+        Self(message)
+    }
+
     /// Reads a message with a length prefix from the start of `bytes`. Also returns the size of both.
     pub(super) fn length_delimited(bytes: &'a [u8]) -> Option<(Self, usize)> {
         let mut rest = Self(bytes);

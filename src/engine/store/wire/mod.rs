@@ -10,7 +10,7 @@
 //! [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
 //! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
-//! the most frequent snapshot items faster, from their [`fields`].
+//! the most frequent snapshot items faster, from their [`fields`], and [`stored_command`] the most frequent command.
 
 mod alarms;
 mod change;
@@ -41,6 +41,7 @@ mod rules;
 mod session;
 mod silence;
 mod snapshot;
+mod stored_command;
 
 #[cfg(test)]
 mod decoder_tests;

@@ -37,6 +37,7 @@ impl World {
             effects: Effects::new(),
             topics: TopicOptions::default(),
             is_replaying: false.into(),
+            stored_routes: parking_lot::Mutex::default(),
         }
     }
 }

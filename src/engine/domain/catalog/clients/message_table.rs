@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
 use super::delayed::ClearedTopics;
-use super::space_messages::{SpaceMessages, content_bytes, expiry_time};
+use super::space_messages::{MessageSummary, SpaceMessages, content_bytes, expiry_time};
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::rejection::{Limit, Rejection};
@@ -91,19 +91,23 @@ impl Messages {
             + self.cleared.memory_bytes()
     }
 
+    /// The message that a new one on this topic would replace.
+    pub(super) fn summary(&self, space: &SpaceId, topic: &str) -> Option<MessageSummary> {
+        self.by_space.get(space)?.summary(topic)
+    }
+
     /// Returns by how many bytes the table would grow. With `limits_only_growth`, a table that exceeds a lowered limit
     /// still accepts a replacement that is no larger.
     pub(in crate::domain::catalog) fn check_room(
         &self,
         space: &SpaceId,
-        message: &StoredMessage,
+        (message, old): (&StoredMessage, Option<&MessageSummary>),
         limits: &CatalogLimits,
         retained_topics_max: u64,
         limits_only_growth: bool,
     ) -> Result<u64, Rejection> {
-        let old = self.by_space.get(space).and_then(|topics| topics.summary(&message.topic));
         // If the same publisher replaces a message, the topic is already counted.
-        if old.as_ref().is_none_or(|old| old.publishing_device.as_ref() != message.publishing_device())
+        if old.is_none_or(|old| old.publishing_device.as_ref() != message.publishing_device())
             && let Some(holder) = &Holder::of(&message.topic, message.publishing_device())
         {
             let (limit, max) = match holder {
@@ -137,21 +141,33 @@ impl Messages {
         message: impl Into<Arc<StoredMessage>>,
     ) {
         let message: Arc<StoredMessage> = message.into();
+        let old = self.summary(space, &message.topic);
+        self.replace(space, (&message, old), || Arc::clone(&message));
+    }
+
+    /// As [`Self::insert`], with the [`Self::summary`] of the topic. Calls `shared` unless the message is packed.
+    pub(super) fn replace(
+        &mut self,
+        space: &SpaceId,
+        (message, old): (&StoredMessage, Option<MessageSummary>),
+        shared: impl FnOnce() -> Arc<StoredMessage>,
+    ) {
         self.bytes += message.counted_bytes();
-        let topics = self.by_space.entry(space.clone()).or_default();
-        let old = topics.summary(&message.topic);
-        topics.insert(&message);
+        match self.by_space.get_mut(space) {
+            Some(topics) => topics.insert_with(message, shared),
+            None => self.by_space.entry(space.clone()).or_default().insert_with(message, shared),
+        }
         if let Some(at) = old.as_ref().and_then(|old| old.expires_at) {
             self.expiring.remove(&(at, space.clone(), Arc::clone(&message.topic)));
         }
         if let Some(at) = message.expires_at() {
             self.expiring.insert((at, space.clone(), Arc::clone(&message.topic)));
         }
-        let Some(old) = old else { return self.count(space, &message) };
+        let Some(old) = old else { return self.count(space, message) };
         self.bytes -= counted_bytes(&message.topic, old.content_bytes);
         if old.publishing_device.as_ref() != message.publishing_device() {
             self.release(&message.topic, old.publishing_device.as_ref());
-            self.count(space, &message);
+            self.count(space, message);
         }
     }
 

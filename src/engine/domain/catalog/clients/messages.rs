@@ -200,9 +200,10 @@ impl Catalog {
                 self.messages.cleared.note(&space, &message.topic, Moment { index, at });
             }
         } else {
+            let old = self.messages.summary(&space, &message.topic);
             let growth = self.messages.check_room(
                 &space,
-                &message,
+                (&message, old.as_ref()),
                 &self.limits,
                 self.limits.retained_topics_max(self.has(Gate::MORE_RETAINED_TOPICS)),
                 self.has(Gate::STORED_LIMITS_ON_GROWTH),
@@ -212,7 +213,8 @@ impl Catalog {
                     if self.has(Gate::SMALL_UPDATES) && self.is_small_update(input) => {}
                 result => result?,
             }
-            self.change_messages(&space, |messages| messages.insert(&space, message));
+            let shared = || Arc::new(message.clone());
+            self.change_messages(&space, |messages| messages.replace(&space, (&message, old), shared));
         }
         self.messages.cleared.forget_old(at);
         Ok(canonical)
@@ -276,7 +278,7 @@ impl Catalog {
             publisher.map(existing).transpose()?;
             return Ok(CanonicalTopic::custom(topic));
         }
-        let canonical = CanonicalTopic::parse(topic, registry).map_err(|_| refused())?;
+        let canonical = CanonicalTopic::parse_shared(topic, registry).map_err(|_| refused())?;
         if !canonical.is_permanent() || publisher.is_some() {
             return Err(refused());
         }

@@ -29,7 +29,7 @@ pub(in crate::domain::catalog) struct SpaceMessages {
 
 /// What quotas and indices need from a message that is being replaced. Reading a summary does not allocate.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct MessageSummary {
+pub(in crate::domain::catalog) struct MessageSummary {
     pub(super) content_bytes: usize,
     pub(super) expires_at: Option<Timestamp>,
     pub(super) publishing_device: Option<DeviceId>,
@@ -137,12 +137,21 @@ impl SpaceMessages {
 
     /// Adds a message, or replaces the one with the same topic.
     pub(in crate::domain::catalog) fn insert(&mut self, message: &Arc<StoredMessage>) {
+        self.insert_with(message, || Arc::clone(message));
+    }
+
+    /// As [`Self::insert`]. Calls `shared` for the message unless it is packed.
+    pub(super) fn insert_with(
+        &mut self,
+        message: &StoredMessage,
+        shared: impl FnOnce() -> Arc<StoredMessage>,
+    ) {
         let packed = pack(message);
         self.rows.insert(message.topic.as_bytes(), packed.as_deref().unwrap_or_default());
-        if packed.is_some() {
+        if packed.is_none() {
+            self.whole.insert(Arc::clone(&message.topic), shared());
+        } else if !self.whole.is_empty() {
             self.whole.remove(&message.topic);
-        } else {
-            self.whole.insert(Arc::clone(&message.topic), Arc::clone(message));
         }
     }
 

@@ -1,0 +1,82 @@
+//! The routes of messages that every node takes from the catalog's log, and delivers to its own connections.
+
+use std::sync::Arc;
+
+use crate::actors::message::route::Route;
+use crate::actors::message::route_cache::{Cacheable, RouteCache};
+use crate::actors::routing::lookup;
+use crate::actors::space::{Space, SpaceEpochs};
+use crate::domain::address::CanonicalTopic;
+use crate::domain::catalog::Catalog;
+use crate::domain::principal::SpaceId;
+
+/// Each of the cache's two limits. Only topics that are stored many times a second need to stay.
+const CACHED_BYTES_MAX: usize = 1 << 20;
+
+/// The result of [`lookup::matching_here`].
+pub struct LogRoute {
+    /// `None` if no subscriber can be on this node.
+    pub connections: Option<Box<Route>>,
+    /// The number of subscribers that get the message through a queue.
+    pub queue_count: usize,
+    space: SpaceId,
+    topic: Arc<str>,
+    epochs: SpaceEpochs,
+}
+
+impl LogRoute {
+    /// The caller holds the catalog's lock.
+    pub fn new(space: &Space, topic: &CanonicalTopic, is_queued: bool, catalog: &Catalog) -> Self {
+        let epochs = space.epochs();
+        let (route, queue_count) = lookup::matching_here(space, topic, is_queued, catalog);
+        Self {
+            connections: route.map(Box::new),
+            queue_count,
+            space: space.id.clone(),
+            topic: topic.shared(),
+            epochs,
+        }
+    }
+}
+
+impl Cacheable for LogRoute {
+    fn bytes(&self) -> usize {
+        self.topic.len() + self.connections.as_ref().map_or(0, |route| route.bytes())
+    }
+
+    fn epochs(&self) -> SpaceEpochs {
+        self.epochs
+    }
+}
+
+/// The routes of the topics that clients have stored last.
+pub struct StoredRoutes(RouteCache<LogRoute>);
+
+impl Default for StoredRoutes {
+    fn default() -> Self {
+        Self(RouteCache::with_limit(CACHED_BYTES_MAX))
+    }
+}
+
+impl StoredRoutes {
+    /// Calls `follow` with the route of a stored message. The space's epochs must reflect `catalog`, which they do not
+    /// while the observer has yet to see an event of the current command.
+    pub fn with_route(
+        &mut self,
+        space: &Arc<Space>,
+        topic: &CanonicalTopic,
+        catalog: &Catalog,
+        follow: impl FnOnce(&LogRoute),
+    ) {
+        let key = self.0.key((&space.id, topic.as_str()));
+        if let Some(known) = self.0.get(key)
+            && known.epochs == space.epochs()
+            && (&known.space, &*known.topic) == (&space.id, topic.as_str())
+        {
+            return follow(known);
+        }
+        let route = LogRoute::new(space, topic, true, catalog);
+        follow(&route);
+        self.0.insert(key, route, space);
+    }
+}
