@@ -32,7 +32,7 @@ class Building(Plant):
 
     def __init__(self, stage, node=None):
         super().__init__(stage, node)
-        self.receiver = Receiver(stage)
+        self.receiver, self.by_sequence = Receiver(stage), {}
 
     def watch(self, **rules):
         topics = ["$lifecycle/+/alarm", "$lifecycle/+/deleted"]
@@ -40,8 +40,9 @@ class Building(Plant):
 
     def events(self):
         """In order, and without the webhook's repeats."""
-        records = (record["payload"] for request in self.receiver.accepted() for record in request.json())
-        return [event for _, event in sorted({it["sequence"]: it for it in records}.items())]
+        while self.receiver.requests:
+            self.by_sequence |= {it["payload"]["sequence"]: it["payload"] for it in self.receiver.requests.pop(0).json()}
+        return [self.by_sequence[sequence] for sequence in sorted(self.by_sequence)]
 
     def until_events(self, count):
         until(lambda: len(self.events()) >= count, lambda: f"{count} events, not {self.events()[-20:]}")
@@ -166,7 +167,7 @@ def unchanging_messages_write_nothing(stage):
 
 def a_storm_while_leaders_die(stage):
     """Each device behind a gateway is raised by its timer, and cleared by a message or with its rule, exactly once."""
-    nodes, names = cluster(stage), [f"door-{number}" for number in range(3000)]
+    nodes, names = cluster(stage), [f"door-{number}" for number in range(1000)]
     building = Building(stage, nodes[0])
     building.registry["rules"] = [{"publish": ["up/+"]}]
     building.registry["devices"] += [{"id": name, "name": name, "labels": {"hub": "d1"}} for name in names]

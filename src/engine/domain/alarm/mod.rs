@@ -91,7 +91,7 @@ impl AlarmFields {
 
 /// Who has acknowledged an alarm, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledgement {
+pub struct AlarmAcknowledgement {
     pub at: Timestamp,
     /// The person, or the name of the token.
     pub by: SmolStr,
@@ -103,7 +103,7 @@ pub struct AlarmActivation {
     /// The start plus the rule's `for`.
     pub raised_at: Timestamp,
     pub severity: AlarmSeverity,
-    pub acknowledgement: Option<Arc<Acknowledgement>>,
+    pub acknowledgement: Option<Arc<AlarmAcknowledgement>>,
 }
 
 /// The alarm of one device under one rule.
@@ -135,7 +135,7 @@ impl Alarm {
         self.activation.as_ref().map(|it| it.raised_at)
     }
 
-    pub fn acknowledgement(&self) -> Option<&Acknowledgement> {
+    pub fn acknowledgement(&self) -> Option<&AlarmAcknowledgement> {
         self.activation.as_ref()?.acknowledgement.as_deref()
     }
 

@@ -9,7 +9,7 @@ use super::resource::time;
 use super::{WireError, required};
 use crate::domain::alarm::event::{AlarmClearReason, AlarmDetails, AlarmEventKind};
 use crate::domain::alarm::{
-    Acknowledgement, Alarm, AlarmActivation, AlarmFields, AlarmObservation, AlarmRule, AlarmSeverity,
+    Alarm, AlarmAcknowledgement, AlarmActivation, AlarmFields, AlarmObservation, AlarmRule, AlarmSeverity,
     AlarmVerdict,
 };
 use crate::domain::catalog::{
@@ -151,7 +151,7 @@ fn activation_from_wire(activation: alarm_item::Activation) -> Result<AlarmActiv
         severity: severity_from_wire(&activation.severity)?,
         acknowledgement: activation
             .acknowledgement
-            .map(|it| Arc::new(Acknowledgement { at: time(it.at), by: it.by.into() })),
+            .map(|it| Arc::new(AlarmAcknowledgement { at: time(it.at), by: it.by.into() })),
     })
 }
 

@@ -7,7 +7,9 @@ use rookery_thresholds::Threshold;
 use super::alarm_change::{AlarmAction, AlarmBatch, AlarmChange, AlarmMark, ManualAlarmChange};
 use super::alarm_table::{AlarmItem, AlarmRuleHead};
 use crate::domain::alarm::event::{AlarmClearReason, AlarmDetails, AlarmEventKind};
-use crate::domain::alarm::{Acknowledgement, AlarmObservation, AlarmRule, AlarmStepKind, latest_present};
+use crate::domain::alarm::{
+    AlarmAcknowledgement, AlarmObservation, AlarmRule, AlarmStepKind, latest_present,
+};
 use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
 use crate::domain::catalog::outgoing::lifecycle::LifecycleSource;
@@ -147,7 +149,8 @@ impl Catalog {
                 (AlarmAction::Acknowledge { by }, Some(activation))
                     if activation.acknowledgement.is_none() =>
                 {
-                    activation.acknowledgement = Some(Arc::new(Acknowledgement { at: *at, by: by.clone() }));
+                    activation.acknowledgement =
+                        Some(Arc::new(AlarmAcknowledgement { at: *at, by: by.clone() }));
                     let details = AlarmDetails::of(name, &alarm, AlarmEventKind::Acknowledged);
                     self.alarms.replace(id, device, Some(alarm));
                     self.note_alarm((registry, device), details, Some(*at), events);
