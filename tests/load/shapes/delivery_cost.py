@@ -52,8 +52,9 @@ def stored(broker: Rookery, run: Run, messages: int) -> None:
     backend, *publishers = (Client(run, name, next(ports), 4, username=name) for name in ["site", *names])
     run.expect(CONNACK, 1 + DEVICES)
     backend.subscribe(["$devices/+/state"], 1)
+    payload = bytes(STATE_BYTES)
     packets = {
-        client: itertools.cycle([client.message(f"$devices/{name}/state", bytes(STATE_BYTES), qos=1) for _ in range(200)])
+        client: itertools.cycle([client.message(f"$devices/{name}/state", payload, qos=1) for _ in range(200)])
         for client, name in zip(publishers, names, strict=True)
     }
     sent = dict.fromkeys(publishers, 0)
