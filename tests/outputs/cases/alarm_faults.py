@@ -172,14 +172,18 @@ def a_storm_while_leaders_die(stage):
     building.registry["rules"] = [{"publish": ["up/+"]}]
     building.registry["devices"] += [{"id": name, "name": name, "labels": {"hub": "d1"}} for name in names]
     children = {"topics": ["up/+"], "child": {"name": "levels[1]", "topic": "state", "via": "hub={id}"}}
-    building.watch(children=children, door=door("state", for_s=1))
+    # Small batches stretch each phase over seconds, so that a node dies in its middle.
+    building.watch(children=children, door=door("state", for_s=1, batch={"messages": 5}))
     phases = [(OPEN, names), (CLOSED, names[::2]), (None, names[1::2])]
     for victim, (payload, changed) in zip(nodes, phases, strict=True):
         until_whole(nodes)
         before = len(building.events())
         if payload:
+            building.node.run("output", "pause", "door")
             hub = building.connect("d1")
             hub.confirm([hub.send(payload, f"up/{name}") for name in changed])
+            building.until_status("children", waiting=0)
+            building.node.run("output", "resume", "door")
         else:
             building.node.run("output", "delete", "door")
         building.until_events(before + 1)
@@ -187,8 +191,6 @@ def a_storm_while_leaders_die(stage):
         until_serving([node for node in nodes if node is not victim])
         victim.up()
         building.until_events(before + len(changed))
-        # After a failover, the target `child` can repeat a state. All repeats must precede the next phase.
-        building.until_status("children", waiting=0)
     building.until_status("out", waiting=0)
     found = grouped((it["device_id"], it.get("reason", it["state"])) for it in building.events())
     reasons = ["condition", "rule-deleted"] * (len(names) // 2)
