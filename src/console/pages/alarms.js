@@ -30,10 +30,8 @@ const COLUMNS = [
       folderNote(registryId),
     ],
   },
-  { title: t('alarm'), kind: 'plain', cell: ruleLink },
-  { title: t('alarm.severity'), kind: 'plain', cell: severityLabel },
-  { title: t('status'), kind: 'plain', cell: alarmState },
-  { title: t('alarm.since'), kind: 'plain.whole', cell: alarmSince },
+  { title: t('alarm'), kind: 'plain', cell: (alarm) => [ruleLink(alarm), make('p', severityLabel(alarm))] },
+  { title: t('status'), kind: 'plain', cell: (alarm) => [alarmState(alarm), make('p.hint', alarmSince(alarm))] },
 ];
 
 /**

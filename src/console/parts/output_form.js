@@ -179,7 +179,7 @@ const nodesOf = (inputs) => inputs.map(({ node }) => node);
 export function outputForm(stored, preferredKind, onKind) {
   const inputs = new Inputs(stored);
   const topics = inputs.lines('topics', { label: t('editor.topics'), hint: t('editor.topics_hint') });
-  const when = inputs.text('when', { label: t('editor.when'), example: 'json.temperature > 30' }, 1);
+  const when = inputs.text('when', { label: t('editor.when') }, 1);
   const each = inputs.text('each', { label: t('editor.each'), example: 'json.samples' }, 1);
   const fields = inputs.fields();
   const messages = [topics, inputs.decode(), when, each, fields];
@@ -191,6 +191,8 @@ export function outputForm(stored, preferredKind, onKind) {
     fill(targetNodes, nodesOf(targets[kind.value]));
     each.node.hidden = isAlarm;
     topics.node.querySelector('.hint').textContent = t(isAlarm ? 'alarm.topics_hint' : 'editor.topics_hint');
+    when.node.querySelector('textarea').placeholder = isAlarm ? 'is_json' : 'json.temperature > 30';
+    when.node.querySelector('.hint').textContent = isAlarm ? t('alarm.when_hint') : '';
     fields.node.querySelector('.hint').textContent = t(isAlarm ? 'alarm.fields_hint' : 'editor.fields_hint');
     onKind(isAlarm);
   };

@@ -139,14 +139,14 @@ def fields_and_errors(site):
     node.run("status")
 
     site.evaluate("d1", "typo", *[ON] * 10)
-    until(lambda: "json.no" in str(site.status("typo").get("settingWarnings")), lambda: site.status("typo"))
+    assert 'lacked the key "no"' in site.status("typo")["settingWarnings"][0]
     site.evaluate("d1", "hot", {"n": "warm"})
     assert "alarm.raise" in site.dead_letters("hot")[0]["error"]
     assert "plant/hot has 1 dead letter" in node.run("status", code=1)
     assert "FAILED_PRECONDITION" in node.run("output", "dead", "retry", "hot", code=1)
 
     invalid = [
-        (rule("a", {"raise": ""}), "alarm.raise"),
+        (rule("a", {"raise": ""}), "`raise`"),
         (rule("a", {"for": "31d"}), "alarm.for"),
         (rule("a", {"severity": "fatal"}), "alarm.severity"),
         (rule("a", topics=[]), "topics"),
@@ -161,7 +161,7 @@ def fields_and_errors(site):
         assert code == 400 and key in answer["message"], (keys, answer)
     node.run("broker", "create", "bus", "--id", "bus")
     code, answer = node.rest("PUT", "/rookery/v1/spaces/bus/outputs/invalid", rule("a", topics=["a"]))
-    assert code == 400 and "registry" in answer["message"], answer
+    assert code == 400 and "registries" in answer["message"], answer
 
 
 def expressions(site):
@@ -199,7 +199,7 @@ def preview(site):
     expected = [(0, PENDING), (300, "ended"), (400.5, PENDING), (1000.5, RAISED), (1300, "cleared"), (1400, PENDING)]
     same([(it["at_s"], it["state"]) for it in changes], [*expected, (2000, RAISED)])
     same([it["fields"] for it in changes[3:5]], [{"n": 2}, {"n": 3}])
-    same(site.node.run(*command, "-m", json.dumps(OFF)), "no alarm\n")
+    same(site.node.run(*command, "-m", json.dumps(OFF | {"n": 1})), "no alarm\n")
     assert "line 2 must be" in site.node.run(*command, "--sequence", site.stage.file("bad.txt", "0 {}\n{}"), code=1)
     request = {"topic": "$devices/d1/events/door", "sequence": [{"atS": at, "payload": "e30="} for at in range(101)]}
     same(site.node.rest("POST", f"{OUTPUTS}/door:preview", request)[0], 400)

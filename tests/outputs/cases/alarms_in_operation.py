@@ -147,7 +147,7 @@ def limits(stage):
     site.set_rules(hot=rule("hot", fields={"note": "json.note"}), door=rule("door", {"for": "1h"}, queue={"age": "1s"}))
 
     def stored_bytes():
-        return sum(it["used"] for it in node.json("usage") if it["resource"] == "stored_bytes")
+        return node.json("usage")["folders"][0]["used"]["stored_bytes"]
 
     before = stored_bytes()
     site.evaluate("d1", "hot", ON | {"note": "x" * 500})
@@ -170,9 +170,8 @@ def limits(stage):
 def children_and_stored_states(stage):
     """A new rule does not evaluate the stored state, and the events of alarms raise no alarm."""
     site = GatewaySite(stage)
-    report = [{"name": "lamp", "on": True}]
     site.apply(out=child())
-    site.client().publish(report, topic="up/all")
+    site.client().publish(ON, topic="up/lamp")
     site.until_status(waiting=0, sent=1)
     site.apply(
         out=child(),
@@ -181,7 +180,7 @@ def children_and_stored_states(stage):
     )
     same(site.node.json("alarm", "list"), [])
     backend = site.connect(REGISTRY).subscribe("$lifecycle/+/alarm")
-    site.client().publish(report, topic="up/all")
+    site.client().publish(ON, topic="up/lamp")
     until(backend.heard, "the child's alarm")
     site.client("d2")
     until(lambda: site.status("echo").get("skipped"), "the next lifecycle event is processed")

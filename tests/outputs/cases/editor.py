@@ -36,7 +36,7 @@ def check_appearance(browser, name):
     assert not browser.script("return window.ran || document.querySelector('img[src=x]')")
     assert browser.script("return document.documentElement.scrollWidth <= innerWidth")
     assert not (found := browser.script((CONSOLE / "contrast.js").read_text())), found
-    assert browser.all_named()
+    browser.wait(browser.all_named, "name for every control")
     if directory := os.environ.get("ROOKERY_SCREENSHOTS"):
         width, height = browser.script("return [innerWidth, document.documentElement.scrollHeight]")
         screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
