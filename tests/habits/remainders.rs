@@ -148,22 +148,35 @@ fn a_revocation_discards_what_was_read_ahead() {
     });
 }
 
-/// A registry, and a burst for its `state` topics: 12 MB, `ending`, 3 MB and a DISCONNECT. Returns the password's ID.
-async fn registry_with_burst(api: &Api, ending: &[(&str, u8, u16)]) -> (Entity, String, Vec<Vec<u8>>) {
-    let registry = api.create_registry().await.expect("a registry is created");
-    let password = api.add_password(&registry, PASSWORD).await.expect("a password is added");
-    let picture = Message::new(&state(&registry, "picture"), &vec![0; 100_000], 0).encode();
-    let old = ending.iter().map(|&(name, quality, packet_identifier)| {
-        Message { packet_identifier, ..Message::new(&state(&registry, name), b"old", quality) }.encode()
-    });
-    let pictures = |count| std::iter::repeat_n(picture.clone(), count);
-    let burst =
-        pictures(PICTURES).chain(old).chain(pictures(30)).chain([packet::DISCONNECT.into()]).collect();
-    (registry, password, burst)
+/// A device that publishes a burst of states, and its registry.
+struct StateJob {
+    registry: Entity,
+    device: Entity,
+    password_id: String,
 }
 
-fn state(registry: &Entity, name: &str) -> String {
-    format!("$registries/{}/state/{name}", registry.id())
+impl StateJob {
+    async fn create(api: &Api) -> Self {
+        let registry = api.create_registry().await.expect("a registry is created");
+        api.add_password(&registry, PASSWORD).await.expect("a password is added");
+        let device = Entity::Device(api.create_device(&registry, &[]).await.expect("a device is created").id);
+        let password_id = api.add_password(&device, PASSWORD).await.expect("a password is added");
+        Self { registry, device, password_id }
+    }
+
+    fn topic(&self, name: &str) -> String {
+        format!("$devices/{}/state/{name}", self.device.id())
+    }
+
+    /// 12 MB, the messages of `ending` with their QoS and packet ID, 3 MB and a DISCONNECT.
+    fn burst(&self, ending: &[(&str, u8, u16)]) -> Vec<Vec<u8>> {
+        let picture = Message::new(&self.topic("picture"), &vec![0; 100_000], 0).encode();
+        let old = ending.iter().map(|&(name, quality, packet_identifier)| {
+            Message { packet_identifier, ..Message::new(&self.topic(name), b"old", quality) }.encode()
+        });
+        let pictures = |count| std::iter::repeat_n(picture.clone(), count);
+        pictures(PICTURES).chain(old).chain(pictures(30)).chain([packet::DISCONNECT.into()]).collect()
+    }
 }
 
 /// Only the MQTT clients of the same node waited for a burst, so it replaced the values of the API and of last wills.
@@ -173,22 +186,26 @@ fn a_burst_is_skipped_without_an_acknowledgement_where_it_would_replace_a_later_
     run(async {
         let api = Api::connect(&node);
         let ending = [("api", 0, 1), ("will", 0, 1), ("cleared", 0, 1), ("api", 1, 7), ("other", 1, 8)];
-        let (yard, _, burst) = registry_with_burst(&api, &ending).await;
-        let connect = login(&yard, "sensor").will(&state(&yard, "will"), b"new", 0, false);
+        let yard = StateJob::create(&api).await;
+        let burst = yard.burst(&ending);
+        let connect = login(&yard.device, "sensor").will(&yard.topic("will"), b"new", 0, false);
         let sensor = Connection::connected(&node, Transport::Tcp, &connect).await;
-        let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+        let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard.device, "job")).await;
         machine.set_fsync_time(SLOW_FSYNC);
         job.send(&burst).await;
         until_read(&node, &burst).await;
         drop(sensor);
-        let (corrected, cleared) = (state(&yard, "api"), state(&yard, "cleared"));
-        tokio::try_join!(api.publish(&yard, &corrected, b"new"), api.publish(&yard, &cleared, b""))
-            .expect("the API publishes");
+        let (corrected, cleared) = (yard.topic("api"), yard.topic("cleared"));
+        tokio::try_join!(
+            api.publish(&yard.device, &corrected, b"new"),
+            api.publish(&yard.device, &cleared, b"")
+        )
+        .expect("the API publishes");
         machine.set_fsync_time(Duration::ZERO);
         assert_eq!(job.next().await, Packet::PubAck(8));
         assert_eq!((counter(&node, "messages_superseded"), counter(&node, "messages_not_stored")), (4, 0));
         for (name, payload) in [("api", b"new"), ("will", b"new"), ("other", b"old")] {
-            assert_eq!(retained_payload(&node, &yard, &state(&yard, name)).await, payload);
+            assert_eq!(retained_payload(&node, &yard.registry, &yard.topic(name)).await, payload);
         }
     });
 }
@@ -200,14 +217,15 @@ fn a_finished_burst_keeps_its_pace_without_its_password_until_its_registry_is_di
         let (node, machine) = node_on_machine();
         run(async {
             let api = Api::connect(&node);
-            let (yard, password, burst) = registry_with_burst(&api, &[]).await;
-            let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard, "job")).await;
+            let yard = StateJob::create(&api).await;
+            let burst = yard.burst(&[]);
+            let mut job = Connection::connected(&node, Transport::Tcp, &login(&yard.device, "job")).await;
             machine.set_fsync_time(2 * SLOW_FSYNC);
             job.send(&burst).await;
             until_read(&node, &burst).await;
-            api.delete_password(&yard, &password).await.expect("the password is deleted");
+            api.delete_password(&yard.device, &yard.password_id).await.expect("the password is deleted");
             if is_disabled {
-                api.disable(&yard).await.expect("the registry is disabled");
+                api.disable(&yard.registry).await.expect("the registry is disabled");
             }
             assert!(counter(&node, "messages_received") < burst.len() - 1, "the burst is still paced");
             machine.set_fsync_time(Duration::ZERO);

@@ -294,7 +294,7 @@ def long_burst_for_persistent_sessions_that_acknowledge_late(stage):
 def run_seeds(stage, *arguments):
     """A debug build on a busy machine cannot promise a round trip."""
     script = ["setpriv", "--pdeathsig", "TERM", sys.executable, pressure.__file__, stage.program]
-    subprocess.run([*script, "--round-trip-max-s", "60", *arguments], check=True)
+    subprocess.run([*script, "--round-trip-max-s", "60", "--run-max-s", "400", *arguments], check=True)
 
 
 def random_pressure(stage):

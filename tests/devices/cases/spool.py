@@ -1,5 +1,6 @@
 """Tenants share the spool, through which stored messages reach the queues."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from nodes import Node, cluster
@@ -57,6 +58,8 @@ def the_last_write_wins_on_whichever_node_it_waits(stage):
         read = node.metric("bytes_received_total") + len(burst)
         client.send(burst, packet(DISCONNECT))
         until(lambda node=node, read=read: node.metric("bytes_received_total") > read, "the node has read the burst")
+        # Writes within a round trip between the nodes are concurrent.
+        time.sleep(0.3)
     until(lambda: not any(node.metric("connections_open") for node in nodes), "the bursts are proposed")
     for node in nodes:
         # This is committed after everything that its node has proposed.

@@ -55,12 +55,19 @@ def start(run: PressureRun, loads: list[Load], scale: Scale) -> None:
             read_at = time.monotonic()
 
 
-def finish(run: PressureRun, loads: list[Load]) -> None:
+def finish(run: PressureRun, loads: list[Load], scale: Scale) -> None:
+    deadline = time.monotonic() + scale.run_max_s
+
     def await_packets(clients: list[Client], kind: int, count: int) -> None:
         def seen() -> int:
             return sum(client.seen[kind] for client in clients)
 
-        run.until(lambda: seen() >= count, lambda: f"{seen()} of {count} packets {kind:#x} for {clients[0].client_id}")
+        def progress() -> str:
+            return f"{seen()} of {count} packets {kind:#x} for {clients[0].client_id}"
+
+        run.until(lambda: seen() >= count or run.peak_mib >= scale.limit_mib or time.monotonic() > deadline, progress)
+        if seen() < count:
+            raise ShapeError(f"gave up after {progress()}")
 
     for load in loads:
         for awaited in load.awaited:
@@ -105,7 +112,7 @@ def run_seed(stage: Stage, seed: int, scale: Scale, *, in_cgroup: bool) -> list[
             finally:
                 print(f"seed {seed}: {variant}, {threads} threads,", *loads, flush=True)
             start(run, loads, scale)
-            finish(run, loads)
+            finish(run, loads, scale)
         except (ShapeError, OSError) as error:
             failures.append(f"{error}; clients paused for up to {run.longest_pass_s:.1f} s")
     failures += [f"the neighbor waited {beside.longest_s:.1f} s"] * (beside.longest_s > scale.round_trip_max_s)
@@ -145,10 +152,12 @@ def main() -> None:
     seeds, failed = [seed for some in options.seeds for seed in some], []
     with distant_link():
         for seed in seeds:
+            started = time.monotonic()
             with Stage(options.program.resolve()) as stage:
                 if failures := run_seed(stage, seed, scale, in_cgroup=options.cgroup):
                     print("  FAILED:", "; ".join(failures), *warnings(stage), flush=True)
                     failed.append(seed)
+            print(f"  {time.monotonic() - started:.0f} s", flush=True)
     print(f"{len(seeds) - len(failed)} of {len(seeds)} seeds pass", *failed)
     sys.exit(bool(failed))
 

@@ -30,6 +30,7 @@ class Scale:
     clients_max: int = 1000
     deliveries_max: int = 500_000
     round_trip_max_s: float = 5
+    run_max_s: float = 90
     # Twice the time after which a node considers a client stalled.
     slow_s: float = 6
 

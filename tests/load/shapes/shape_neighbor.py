@@ -52,6 +52,7 @@ def neighbor(broker: Rookery) -> Iterator[Neighbor]:
     result, (pipe, far_end) = Neighbor(), multiprocessing.Pipe()
     process = multiprocessing.get_context("fork").Process(target=report_states, args=(broker.ports, far_end), daemon=True)
     process.start()
+    far_end.close()
     try:
         assert (first := pipe.recv()) == "ready", first
         yield result

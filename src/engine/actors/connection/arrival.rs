@@ -11,7 +11,8 @@ use crate::store::Feature;
 
 impl ConnectionActor {
     pub(super) fn present_moment(&self) -> Moment {
-        Moment { index: self.environment.catalog.read(Catalog::applied_index), at: clock::now() }
+        // The time comes first, because the catalog may be locked.
+        Moment { at: clock::now(), index: self.environment.catalog.read(Catalog::applied_index) }
     }
 
     /// When the packets that are handled next were read, if they have waited.
