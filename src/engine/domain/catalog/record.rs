@@ -259,10 +259,11 @@ impl Catalog {
             .chain(self.operations.by_id.iter().cloned().map(Record::Operation))
             .chain(self.idempotency.values().cloned().map(Record::Idempotency))
             .chain(self.tokens.values().cloned().map(Record::Token))
-            .chain(messages)
+            // These come first, because the job that loads the messages replaces their whole table.
             .chain(
                 self.messages.cleared.iter().map(|(digest, written)| Record::ClearedTopic(digest, written)),
             )
+            .chain(messages)
             .chain(monitoring)
             .chain(self.silence.items().map(Record::Silence))
             .chain(self.records_of_connections())
