@@ -16,6 +16,8 @@ use crate::mqtt::packet::burst::Burst;
 
 /// Arrears ask for this much credit at a time, because they stand for many publishers.
 const GRANT_BYTES: usize = 256 << 10;
+/// The same while only the tick serves waiters. More would keep the backlogs of slow subscribers from shrinking.
+const TICK_GRANT_BYTES: usize = 32 << 10;
 
 /// What deliveries may cost.
 pub(super) struct DeliveryAllowance {
@@ -114,7 +116,9 @@ impl ShardState {
             }
             arrears.entries.push_front(ArrearsEntry::Batch(batch, bytes));
             if let BatchProgress::NeedsCredit(needed_bytes) = progress {
-                arrears.awaited_bytes = arrears.cost_bytes.clamp(1, GRANT_BYTES).max(needed_bytes);
+                let is_withheld = self.credit.withheld_since_tick.is_some();
+                let bytes_max = if is_withheld { TICK_GRANT_BYTES } else { GRANT_BYTES };
+                arrears.awaited_bytes = arrears.cost_bytes.clamp(1, bytes_max).max(needed_bytes);
                 arrears.has_waited = true;
                 let handle = Arc::clone(&self.shards[usize::from(self.number)]);
                 let resume = move |promise| handle.control(Control::ArrearsCredit(tenant, promise));
