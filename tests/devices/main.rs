@@ -418,6 +418,7 @@ cases!(budget {
     a_low_total_leaves_slow_subscribers_the_kernels_buffers,
     states_and_queues_wait_but_are_complete,
     other_clients_are_read_during_a_long_burst,
+    a_full_node_pauses_one_tenant_on_its_peers,
     long_burst_for_persistent_sessions_that_acknowledge_late,
     random_pressure,
     long_random_pressure,

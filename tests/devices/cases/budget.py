@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 
-from nodes import Node
+from nodes import Node, cluster
 from raw_client import RawClient
 from raw_mqtt import (
     DISCONNECT,
@@ -32,7 +32,7 @@ from shape_clients import TLS, Run
 DISPLAYS = 8
 
 
-class FilledNode(Node):
+class CgroupNode(Node):
     """A node in an imitated cgroup, which reports whatever usage the test sets."""
 
     def __init__(self, stage, limit_bytes=1 << 30, **options):
@@ -43,9 +43,6 @@ class FilledNode(Node):
         mounts = 'mount --bind "$0" /sys/fs/cgroup && mount --bind "$1" /proc/$$/cgroup && shift && exec "$@"'
         wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mounts]
         self.command = [*wrapper, self.cgroup, stage.file("membership", "0::/\n"), *self.command]
-        self.up()
-        self.run("broker", "create", "lab", "--id", "lab")
-        self.run("broker", "password", "add", "--broker-id", "lab", "--password", PASSWORD)
 
     def write_usage(self, percent):
         self.stage.file("cgroup/next", f"anon {self.limit_bytes * percent // 100}\n").rename(self.cgroup / "memory.stat")
@@ -62,6 +59,16 @@ class FilledNode(Node):
 
     def client(self, client_id="", **options):
         return RawClient.connected(self, "lab", client_id, password=PASSWORD, **options)
+
+
+class FilledNode(CgroupNode):
+    """A single such node that serves, with the broker `lab`."""
+
+    def __init__(self, stage, limit_bytes=1 << 30, **options):
+        super().__init__(stage, limit_bytes, **options)
+        self.up()
+        self.run("broker", "create", "lab", "--id", "lab")
+        self.run("broker", "password", "add", "--broker-id", "lab", "--password", PASSWORD)
 
 
 def burst(publisher, count, retain=False, size=2000):
@@ -236,6 +243,36 @@ def a_low_total_leaves_slow_subscribers_the_kernels_buffers(stage):
         backend.publish("read", numbers(100), size=1000)
         same(reader.take(100), numbers(100))
     same(node.metric("messages_dropped_outbox_full_total"), 0)
+
+
+def a_full_node_pauses_one_tenant_on_its_peers(stage):
+    """A publisher waited only for the memory of its own node, so its subscribers on other nodes were disconnected."""
+
+    def new_node(stage, name, **options):
+        return (CgroupNode if name == "n2" else Node)(stage, name=name, **options)
+
+    first, second, _ = cluster(stage, long_lease=True, settings={"ROOKERY_NODE__CONNECTION_THREADS": "1"}, new_node=new_node)
+    for broker in ("lab", "other"):
+        first.run("broker", "create", broker, "--id", broker, "--password", PASSWORD)
+    displays = [second.client().subscribe("all", 0) for _ in range(DISPLAYS)]
+    door = RawClient.connected(second, "other", password=PASSWORD).subscribe("open")
+    backend, button = (RawClient.connected(first, it, password=PASSWORD) for it in ("lab", "other"))
+    second.exhaust(second.client())
+    backend.send(*burst(backend, 400))
+    sent = [0]
+
+    def pauses():
+        backend.send(*burst(backend, 1))
+        sent[0] += 1
+        return first.metric("memory_waits_total")
+
+    until(pauses, "the backend pauses")
+    button.publish("open", ["now"])
+    same(door.take(1), ["now"])
+    assert second.metric("messages_sent_total") < 400 * DISPLAYS, "the burst has not waited"
+    second.fill(10)
+    for display in displays:
+        same(display.take(400 + sent[0]), [*numbers(400), *["0"] * sent[0]])
 
 
 def states_and_queues_wait_but_are_complete(stage):
