@@ -486,6 +486,20 @@ def certificate_rules_and_warnings():
         submit(browser, "End the lock-out")
         closed(browser)
 
+        certify(folder, "next")
+        rekey = ["openssl", "x509", "-in", "factory.pem", "-signkey", "next.key"]
+        pem = subprocess.run(rekey, cwd=folder, check=True, capture_output=True, text=True).stdout
+        authorities = f"/rookery/v1/registries/{registry}/authorities"
+        call("POST", authorities, {"name": "next", "certificate": pem, "unrelated": True})
+        browser.driver.refresh()
+        browser.press("Link")
+        browser.named("select", "CA with the same subject", lambda choice: choice.send_keys("Continues"))
+        submit(browser, "Check")
+        submit(browser, "Store")
+        closed(browser)
+        browser.says("Continues factory")
+        call("DELETE", f"{authorities}/next")
+
         # A deleted device may be stolen, and its main button was Unblock.
         browser.open("refused")
         [device] = call("GET", f"/iot-devices/v1/devices?registryId={registry}")["devices"]

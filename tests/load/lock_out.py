@@ -7,7 +7,7 @@ client's live message waits longer than 100 ms during the dry run, the lock-out,
 """
 
 import argparse
-import json
+import re
 import resource
 import sys
 from pathlib import Path
@@ -29,8 +29,9 @@ from stage import Stage, same
 
 def lock_out(cluster: Cluster, *options: str) -> int:
     """Returns the number of affected devices."""
-    printed = cluster.cli("registry", "authority", "lock-out", *CA, "--format", "json", *options)
-    return int(json.loads(printed)["affected_devices"])
+    printed = cluster.cli("registry", "authority", "lock-out", *CA, *options)
+    [count] = re.findall(r"newly rejects ([\d,]+) device", printed)
+    return int(count.replace(",", ""))
 
 
 def main() -> int:

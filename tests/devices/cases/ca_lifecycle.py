@@ -232,7 +232,8 @@ def decisions_in_fleet_files_and_requests(stage):
     assert "nothing changes" in apply(token=editor, continues="old") and "nothing changes" in apply()
     assert "all folders" in apply(code=1, token=editor, unrelated=True)
     same(having(fleet, "continues"), {"new": "old"})
-    assert "new is unrelated" in apply(unrelated=True)
+    assert "new is unrelated" in apply("--dry-run", code=3, unrelated=True)
+    apply(unrelated=True)
     same((having(fleet, "continues"), having(fleet, "unrelated")), ({}, {"new": True}))
 
     path = f"{AUTHORITIES}/new:link"
@@ -291,7 +292,7 @@ def the_manuals_signer(stage):
         options = {"cwd": stage.folder, "env": environment, "timeout": PATIENCE_S, "check": True}
         job = threads.submit(subprocess.run, ["sh", "-c", script], **options)
         [(topic, _)] = until(device.heard, "the call")
-        device.publish(f"$me/device/events/replies/{topic.split('/')[-1]}", request.public_bytes(PEM))
+        device.publish(request.public_bytes(PEM), topic=f"$me/device/events/replies/{topic.split('/')[-1]}")
         job.result()
     [_, pem] = until(lambda: len(device.payloads()) == 2 and device.payloads(), "the certificate")
     private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
