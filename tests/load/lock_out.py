@@ -66,7 +66,6 @@ def main() -> int:
             same(lock_out(cluster), arguments.devices)
             for stream in streams:
                 same(stream.recv(1), b"")
-            cluster.settle()
         with measured(cluster, "reject the reconnects") as rejecting:
             for tls in contexts:
                 connected(cluster, tls, CONNACK_NOT_AUTHORIZED).close()
