@@ -133,6 +133,8 @@ class Vault:
     """A development server. Each CA is a PKI secrets engine, which the methods name by its path."""
 
     TOKEN = "root"
+    # The part of a PKI engine's API that manages a root CA.
+    ROOT_API = "root"
 
     def __init__(self, stage):
         self.stage, port, program = stage, stage.port(), shutil.which("vault")
@@ -169,13 +171,13 @@ class Vault:
 
     def root(self, path, name):
         """Makes a new key, which signs from now on."""
-        made = self.post(f"{path}/issuers/generate/root/internal", common_name=name, key_type="ec", ttl="8760h")
+        made = self.post(f"{path}/{self.ROOT_API}/generate/internal", common_name=name, key_type="ec", ttl="8760h")
         self.post(f"{path}/config/issuers", default=made["issuer_id"])
         return self.saved(name, made)
 
     def intermediate(self, path, name, parent):
         request = self.post(f"{path}/intermediate/generate/internal", common_name=name, key_type="ec")["csr"]
-        made = self.post(f"{parent}/root/sign-intermediate", csr=request, common_name=name, ttl="4380h")
+        made = self.post(f"{parent}/{self.ROOT_API}/sign-intermediate", csr=request, ttl="4380h", common_name=name)
         self.post(f"{path}/intermediate/set-signed", certificate=made["certificate"])
         return self.saved(name, made)
 

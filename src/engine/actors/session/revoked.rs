@@ -42,7 +42,7 @@ impl RevocationChecker {
         Self { catalog, verifying: Arc::new(Semaphore::new(VERIFYING_MAX)) }
     }
 
-    /// Whether a CRL or a lock-out matches the certificate's issuer and serial number, so that [`Self::check`] is needed.
+    /// Whether a CRL or a lock-out may apply to the certificate, so that [`Self::check`] is needed.
     pub fn is_listed(&self, certificate: &PresentedCertificate) -> bool {
         self.catalog.read(|catalog| catalog.revocations().may_reject(certificate.claimed))
     }

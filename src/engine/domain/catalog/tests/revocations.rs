@@ -1,4 +1,4 @@
-//! CRLs in the catalog: batches, limits, links, lock-outs, races with provisioning, and the work that a large list takes.
+//! CRLs in the catalog: batches, limits, links, lock-outs, races with provisioning, and the work of a large list.
 
 use super::provisioning::{add_authority, admit};
 use super::{Fixture, create_registry};
