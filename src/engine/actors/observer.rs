@@ -143,18 +143,7 @@ impl ApplyObserver for Observer {
             }
             Event::SessionOpened { .. } => {}
             Event::AttachmentChanged { session } => self.attachment_changed(session),
-            Event::SharedSubscriptionChanged { session } => {
-                self.shared_subscription_changed(catalog, QueueId::of(session.id));
-                let space = self.spaces.space(&session.principal.space());
-                // The permissions depend on the claims of all members.
-                if session.principal.device().is_some()
-                    && let Some(group) = catalog.shared_subscription(session.id)
-                {
-                    self.select(&space, catalog, &group.session);
-                }
-                // Routes cache the members, so invalidate them.
-                space.names_changed();
-            }
+            Event::SharedSubscriptionChanged { session } => self.members_changed(catalog, session),
             Event::PersistentSessionEnded { session } => {
                 self.remove_subscriptions(session);
                 self.queues.session_ended(session.id);
@@ -215,6 +204,19 @@ impl ApplyObserver for Observer {
 }
 
 impl Observer {
+    fn members_changed(&self, catalog: &Catalog, session: &Session) {
+        self.shared_subscription_changed(catalog, QueueId::of(session.id));
+        let space = self.spaces.space(&session.principal.space());
+        // The permissions depend on the claims of all members.
+        if session.principal.device().is_some()
+            && let Some(group) = catalog.shared_subscription(session.id)
+        {
+            self.select(&space, catalog, &group.session);
+        }
+        // Routes cache the members, so invalidate them.
+        space.names_changed();
+    }
+
     /// `None` for an application, which receives only what [`Self::select`] indexes.
     fn interest(&self, session: &Session, filter: &str) -> Option<Interest> {
         if session.device_type.is_application() {

@@ -86,7 +86,7 @@ pub(super) async fn run(
     requests: ApplyRequests,
     answers: Answers,
 ) -> Result<(), Status> {
-    Apply::new(backend, author, options, answers).run(requests).await
+    Box::pin(Apply::new(backend, author, options, answers).run(requests)).await
 }
 
 /// The state that all attempts of one call share.

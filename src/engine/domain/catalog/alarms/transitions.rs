@@ -110,7 +110,7 @@ impl Catalog {
                 AlarmStepKind::Started | AlarmStepKind::Restarted | AlarmStepKind::Ended => continue,
             };
             let details = AlarmDetails::of(&head.name, &step.alarm, kind);
-            self.note_alarm((&head.registry, device), details, Some(now), events);
+            self.note_alarm((&head.registry, device), details.as_ref(), Some(now), events);
         }
     }
 
@@ -153,7 +153,7 @@ impl Catalog {
                         Some(Arc::new(AlarmAcknowledgement { at: *at, by: by.clone() }));
                     let details = AlarmDetails::of(name, &alarm, AlarmEventKind::Acknowledged);
                     self.alarms.replace(id, device, Some(alarm));
-                    self.note_alarm((registry, device), details, Some(*at), events);
+                    self.note_alarm((registry, device), details.as_ref(), Some(*at), events);
                 }
                 (AlarmAction::Acknowledge { .. }, _) => continue,
             }
@@ -213,17 +213,17 @@ impl Catalog {
         let details = AlarmDetails::of(&head.name, alarm, AlarmEventKind::Cleared(reason, None));
         let registry = head.registry.clone();
         self.alarms.replace(id, device, None);
-        self.note_alarm((&registry, device), details, at, events);
+        self.note_alarm((&registry, device), details.as_ref(), at, events);
     }
 
     fn note_alarm(
         &mut self,
         device: (&RegistryId, &DeviceId),
-        details: Option<AlarmDetails>,
+        details: Option<&AlarmDetails>,
         at: Option<Timestamp>,
         events: &mut Vec<Event>,
     ) {
-        if let Some(details) = &details {
+        if let Some(details) = details {
             self.note_lifecycle(
                 device,
                 LifecycleKind::Alarm,
