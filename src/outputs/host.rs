@@ -11,9 +11,9 @@ use rookery_engine::domain::queue::command::{QueueBatch, QueueCommand};
 use rookery_engine::store::Urgency;
 use tokio::sync::oneshot;
 
+use crate::alarm_window::AlarmEventWindow;
 use crate::definition::split::binding;
 use crate::memory_pool::MemoryPool;
-use crate::targets::alarm::event_window::AlarmEventWindow;
 use crate::turns::RenderThreads;
 
 pub(crate) struct OutputHost {

@@ -10,7 +10,7 @@
 //!   the target `republish`. [`recent`] lists the last records that these two targets have left out.
 //!   [`missing_keys`] finds the misspelled keys of alarm rules.
 //! * Scheduling: [`pace`] adapts to the target's speed. [`turns`] shares the rendering threads between runners, and
-//!   [`memory_pool`] the memory.
+//!   [`memory_pool`] the memory. The [`alarm_window`] paces the events of all alarm rules.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
 //!   starts runners, [`host`] gives them access to the node, [`backlog`] sums their queues, and [`preview`] renders a
 //!   sample message, or a sequence in [`alarm_preview`]. [`advice`] recommends settings.
@@ -21,6 +21,7 @@
 
 pub mod advice;
 mod alarm_preview;
+mod alarm_window;
 pub mod backlog;
 pub mod budget;
 pub mod datum;

@@ -6,23 +6,13 @@ use rookery_engine::domain::address::LIFECYCLE;
 use rookery_engine::domain::alarm::{AlarmRule, AlarmSeverity};
 use rookery_engine::domain::lifecycle::LifecycleKind;
 use rookery_engine::domain::principal::SpaceId;
-use serde::Deserialize;
 
 use super::keys::Keys;
+use super::target::AlarmKeys;
 use super::{HOUR_MS, check_filters, lifecycle_kinds};
 use crate::expression::{Expression, Vocabulary};
 
 const FOR_MS_MAX: u64 = 30 * 24 * HOUR_MS;
-
-#[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct AlarmKeys {
-    raise: String,
-    clear: Option<String>,
-    #[serde(rename = "for")]
-    pending_for: Option<String>,
-    severity: Option<String>,
-}
 
 /// The validated settings of an alarm rule.
 #[derive(Debug)]

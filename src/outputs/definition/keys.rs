@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::alarm::AlarmKeys;
 use super::child::ChildKeys;
-use super::target::{HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, RepublishKeys, TargetKeys};
+use super::target::{
+    AlarmKeys, HttpKeys, InfluxKeys, KafkaKeys, MqttKeys, PostgresKeys, RepublishKeys, TargetKeys,
+};
 
 /// All settings of an output. Mirrors `rookery.outputs.v1.Output`.
 #[derive(Debug, Default, Deserialize)]

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use super::alarm::AlarmKeys;
 use super::child::ChildKeys;
 use super::oauth::OauthKeys;
 use super::split::TARGETS;
@@ -188,6 +187,16 @@ pub(crate) struct RepublishKeys {
     pub payload: Option<String>,
     #[serde(default)]
     pub retain: bool,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AlarmKeys {
+    pub raise: String,
+    pub clear: Option<String>,
+    #[serde(rename = "for")]
+    pub pending_for: Option<String>,
+    pub severity: Option<String>,
 }
 
 impl TargetKeys {

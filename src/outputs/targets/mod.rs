@@ -2,7 +2,7 @@
 //! [`child`] and [`republish`]. The last two share a [`pipeline`]. [`child_publisher`] publishes as a child, and
 //! [`merge`] keeps its earlier values. [`alarm`] changes the alarms of devices. [`oauth`] fetches access tokens.
 
-pub(crate) mod alarm;
+mod alarm;
 mod bridge;
 mod child;
 mod child_publisher;

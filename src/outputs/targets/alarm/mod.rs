@@ -1,13 +1,12 @@
 //! Turns the verdicts about messages into alarms in the catalog.
 //!
 //! Reading order: a [`draft`] finds the messages that change an alarm, and the [`writer`] stores them, as fast as the
-//! [`event_window`] allows. [`timers`] raises pending alarms without a message.
+//! [`crate::alarm_window`] allows. [`timers`] raises pending alarms without a message.
 //!
 //! Invariant: a message is acknowledged only after its effect is in the catalog, and after every earlier command for
 //! its partition has either been applied or can no longer be.
 
 mod draft;
-pub(crate) mod event_window;
 mod timers;
 mod writer;
 

@@ -21,12 +21,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct AlarmEventWindow(Mutex<VecDeque<(Stamp, u64)>>);
 
 impl AlarmEventWindow {
-    pub(super) fn add(&self, stamp: Stamp, bytes: u64) {
+    pub fn add(&self, stamp: Stamp, bytes: u64) {
         self.0.lock().push_back((stamp, bytes));
     }
 
     /// Stopped partitions are ignored, or one of them would halt every alarm.
-    pub(super) async fn until_room(&self, environment: &Environment) {
+    pub async fn until_room(&self, environment: &Environment) {
         loop {
             let stopped = stopped_partitions(&environment.catalog, &environment.queues);
             let first_unconsumed = environment.catalog.read(|catalog| {
