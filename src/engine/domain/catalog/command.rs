@@ -11,6 +11,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::alarms::alarm_change::AlarmChange;
+use super::clients::write_order::Delay;
 use super::device_commands::mailbox_change::MailboxChange;
 use super::entity::{Owner, TopicAliases};
 use super::outgoing::output_table::OutputChange;
@@ -107,7 +108,7 @@ pub enum Command {
     OverrideConfig(SetPermanent, u64, Vec<OverriddenRollout>),
     /// As `SetPermanent`, for a message that has waited in a node. Rejected as `OtherVersion` if it yields to a later
     /// write. From format 11 on.
-    StoreDelayed(SetPermanent, super::Delay),
+    StoreDelayed(SetPermanent, Delay),
     /// Publishes stored configs again, without changing them.
     ResendConfigs(ConfigResend),
     /// Removes operations of updates from the history, to free memory.

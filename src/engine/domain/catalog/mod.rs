@@ -59,11 +59,11 @@ pub use alarms::alarm_change::{AlarmAction, AlarmBatch, AlarmChange, AlarmMark, 
 pub use alarms::alarm_query::{AlarmFilter, AlarmPage, ListedAlarm};
 pub use alarms::alarm_table::{AlarmItem, AlarmRuleHead, RuleAlarms};
 pub use clients::admission;
-pub use clients::delayed::{Delay, Moment, TopicDigest, YieldsTo};
 pub use clients::messages::Selection;
 pub use clients::monitoring_reader::{DueDevice, MonitoringReader};
 pub use clients::retained::{BackfillSettings, DueMessage, RetainedReader};
 pub use clients::session_lookup::SessionRow;
+pub use clients::write_order::{Delay, Moment, TopicDigest, YieldsTo};
 pub use command::{
     AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
     Command, CommandPart, ConfigResend, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch,

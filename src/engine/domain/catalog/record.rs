@@ -6,7 +6,7 @@ use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::alarms::alarm_table::AlarmItem;
-use super::clients::delayed::{Moment, TopicDigest};
+use super::clients::write_order::{Moment, TopicDigest};
 use super::command::CommandPart;
 use super::endings::ending_table::{DeferredClose, Sweep};
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, StoredMessage};

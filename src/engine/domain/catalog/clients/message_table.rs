@@ -6,8 +6,8 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use smol_str::SmolStr;
 
-use super::delayed::ClearedTopics;
 use super::space_messages::{MessageSummary, SpaceMessages, content_bytes, expiry_time};
+use super::write_order::ClearedTopics;
 use crate::domain::address::DEVICES;
 use crate::domain::catalog::entity::StoredMessage;
 use crate::domain::catalog::rejection::{Limit, Rejection};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
-use super::delayed::Moment;
 use super::message_scan::{matches, matches_from};
 use super::space_messages::{MessageRow, SpaceMessages};
+use super::write_order::Moment;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::command::{LogPosition, SetPermanent};
 use crate::domain::catalog::entity::StoredPublisher;

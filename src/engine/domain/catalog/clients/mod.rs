@@ -4,12 +4,12 @@
 //! sessions share, and an offline [`packed_session`]; [`monitoring`] and the packed [`activity`]; stored [`messages`]
 //! in their [`message_table`] and its [`space_messages`], with the [`message_scan`], [`retained`], [`entry_reads`],
 //! [`monitoring_reader`] and [`backfill`] for new subscribers. [`resend`] publishes stored configs again.
-//! [`delayed`] orders the messages that have waited in a node.
+//! [`delayed`] stores the messages that have waited in a node, by their [`write_order`].
 
 pub(super) mod activity;
 pub mod admission;
 pub(super) mod backfill;
-pub(super) mod delayed;
+mod delayed;
 pub(super) mod entry_reads;
 pub(super) mod message_scan;
 pub(super) mod message_table;
@@ -23,3 +23,4 @@ pub(super) mod session_lookup;
 pub(super) mod session_table;
 pub(super) mod sessions;
 pub(super) mod space_messages;
+pub(super) mod write_order;
