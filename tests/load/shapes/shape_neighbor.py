@@ -56,7 +56,9 @@ def neighbor(broker: Rookery) -> Iterator[Neighbor]:
     try:
         assert (first := pipe.recv()) == "ready", first
         yield result
-        pipe.send("stop")
+        # A neighbor that has failed has sent its result and ended.
+        with contextlib.suppress(BrokenPipeError):
+            pipe.send("stop")
         result.longest_s, result.error = pipe.recv()
     finally:
         process.kill()
