@@ -540,7 +540,8 @@ def folders_and_usernames():
         has_row(browser, "www")
         heights = browser.script("return [...document.querySelectorAll('main tr')].map((row) => row.offsetHeight)")
         assert max(heights) < 50, heights
-        assert rows(browser, "#nav ul[aria-label=Fleet] a") == ["Devices", "Rollouts", "Registries", "Broker namespaces"]
+        menu = rows(browser, "#nav ul[aria-label=Fleet] a")
+        assert menu == ["Devices", "Alarms", "Rollouts", "Registries", "Broker namespaces"]
         looks_right(browser)
 
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use rookery_harness::fixture::Role;
-use rookery_harness::ops;
 use rookery_harness::runtime::{eventually, run};
+use rookery_harness::{janitor, ops};
 
 fn run_command(arguments: &[&str]) {
     let node = crate::node();
@@ -16,7 +16,7 @@ fn run_command(arguments: &[&str]) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Outputs, authenticators and quotas have metrics only while they exist. No client uses these ones.
+/// Outputs, alarm rules, authenticators and quotas have metrics only while they exist. No client uses these ones.
 async fn add_resources() {
     let (fixture, node) = (crate::fixture().await, crate::node());
     run_command(&[
@@ -37,6 +37,10 @@ async fn add_resources() {
         "--registry-id",
         registry,
     ]);
+    let fleet = janitor::new_directory("metrics-").join("fleet.yaml");
+    let text = "registries: [{name: idle, outputs: [{name: idle, topics: [a], alarm: {raise: json.on}}]}]";
+    std::fs::write(&fleet, text).expect("the directory is writable");
+    run_command(&["apply", &format!("--file={}", fleet.display())]);
     run_command(&["quota", "set", "unused", "--outputs=1"]);
     let is_counted = async || ops::get(node, "/metrics").1.contains("rookery_output_messages").then_some(());
     eventually("the counters of the output", is_counted).await;
