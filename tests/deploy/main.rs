@@ -73,13 +73,3 @@ fn the_package_works_under_systemd() {
 fn the_demo_runs_on_arm64() {
     python("platforms/cross.py", &["arm64"]);
 }
-
-/// The script imported `tomllib`, which RHEL 9 and Ubuntu 22.04 lack.
-#[test]
-fn the_package_script_runs_on_python_3_9() {
-    let directory = janitor::new_directory("python-");
-    let mut command = Command::new(path("tests/.cache/python-3.9/bin/python3.9"));
-    command.args(["-B", &path("deploy/packages/build"), "--quick", "--binary", binary(), "--output"]);
-    let printed = script::finish(command.arg(directory), "").output;
-    assert!(printed.contains(concat!("rookery_", env!("CARGO_PKG_VERSION"), "_")), "{printed}");
-}

@@ -48,7 +48,7 @@ def cheap_password() -> dict[str, Any]:
 class SimulatedDevice:
     """Reconnects for as long as it is awake. `configs` lists the versions that it was sent."""
 
-    def __init__(self, swarm: "Swarm", name: str) -> None:
+    def __init__(self, swarm: Swarm, name: str) -> None:
         self.swarm, self.name, self.dice = swarm, name, random.Random(f"{swarm.seed} {name}")
         self.state: dict[str, str] = {"version": "1"}
         self.configs: list[str] = []

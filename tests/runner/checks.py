@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .cargo import WORKSPACE
 from .jobs import ROOT, TARGET, Command, Job
-from .machine import PYTHON
+from .machine import PYTHON, PYTHON_VERSION
 from .suites import PARTS_OF_FULL
 
 LINT = ROOT / "tests/lint"
@@ -38,7 +38,8 @@ def linters() -> Iterator[Check]:
     yield Check(Job("rustfmt", [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", *LOAD, "--check"]]), ["rustfmt"])
     files = linted(ROOT)
     python = [name for name in files if is_python(ROOT / name)]
-    yield Check(Job("ruff", [[PYTHON, "-m", "ruff", "check", "--isolated", "--no-cache", *python]]), ["python-linters"])
+    ruff = ["-m", "ruff", "check", "--isolated", "--no-cache", f"--target-version=py{PYTHON_VERSION.replace('.', '')}"]
+    yield Check(Job("ruff", [[PYTHON, *ruff, *python]]), ["python-linters"])
     mypy = ["-m", "mypy", f"--config-file={LINT / 'mypy.ini'}", f"--cache-dir={TARGET / 'mypy'}"]
     yield Check(Job("mypy", [[PYTHON, *mypy, *filter(has_types, python)]]), ["python-linters", "python"])
     yield Check(Job("runner", [["python3", "-B", "-m", "unittest", "runner.test_runner"]], ROOT / "tests"))

@@ -1,6 +1,5 @@
 """Installs the tools that the selected tests need, on a machine that has Rust, git and python3."""
 
-import json
 import os
 import re
 import resource
@@ -17,15 +16,33 @@ from .jobs import ROOT, Command, Job, Result, succeeds
 
 TESTS = ROOT / "tests"
 PYTHON = TESTS / ".venv/bin/python"
+# yandexcloud needs a release of grpcio-tools that has no wheel for a newer Python.
+PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
 
-# Debian 12's Go is too old for current modules, but it can download this version, which is published as a module.
-GO_VERSION = (1, 26, 8)
 CARGO_DENY_VERSION = "0.19.0"
 GRPCURL_VERSION = "1.9.3"
 MDBOOK_VERSION = "0.5.2"
-VAULT_VERSION = "1.21.4"
+VAULT_VERSION = "2.0.1"
 KEYCLOAK_VERSION = "26.4.0"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
+
+
+@dataclass(frozen=True)
+class Runtime:
+    """A language's tools, which the user installs because Debian's are too old."""
+
+    name: str
+    version_min: str
+    # The first number that this prints is the version.
+    version_command: Command
+
+    def is_installed(self) -> bool:
+        try:
+            output = subprocess.run(self.version_command, capture_output=True, text=True, check=False).stdout
+        except OSError:
+            return False
+        found = re.search(r"\d+(\.\d+)*", output)
+        return found is not None and [*map(int, found[0].split("."))] >= [*map(int, self.version_min.split("."))]
 
 
 @dataclass(frozen=True)
@@ -35,10 +52,12 @@ class Tool:
     # Directories under tests/ with a requirements.txt or a package.json.
     pip: str = ""
     npm: str = ""
+    runtimes: Sequence[Runtime] = ()
 
 
-JAVA = {"default-jdk-headless": "javac", "maven": "mvn"}
-NODE = {"nodejs": "node", "npm": "npm"}
+GO = [Runtime("Go", "1.27", ["go", "version"])]
+JAVA = [Runtime("JDK", "25", ["javac", "--version"]), Runtime("Maven", "3.10", ["mvn", "--batch-mode", "--version"])]
+NODE = [Runtime("Node.js", "26", ["node", "--version"])]
 TOOLS = {
     "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
     # Commands that the harness runs for every node.
@@ -51,7 +70,7 @@ TOOLS = {
             "qemu-user": "qemu-aarch64",
         }
     ),
-    "axe": Tool(NODE, npm="console"),
+    "axe": Tool(npm="console", runtimes=NODE),
     "balancers": Tool(
         {"haproxy": "haproxy", "nginx": "nginx", "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so"}
     ),
@@ -78,36 +97,34 @@ TOOLS = {
         }
     ),
     "ext4": Tool({"e2fsprogs": "mkfs.ext4"}),
-    "go": Tool({"golang-go": "go"}),
-    # Debian has no package. Go is needed only where micromamba is missing.
-    "grpcurl": Tool({"golang-go": "go"}),
+    "go": Tool(runtimes=GO),
+    "grpcurl": Tool(),
     "influxdb": Tool({"influxdb": "influxd"}),
     "iptables": Tool({"iptables": "iptables"}),
-    "java": Tool(JAVA),
-    "javascript-linters": Tool(NODE, npm="lint"),
+    "java": Tool(runtimes=JAVA),
+    "javascript-linters": Tool(npm="lint", runtimes=NODE),
     "jq": Tool({"jq": "jq"}),
-    "keycloak": Tool(JAVA),
+    "keycloak": Tool(runtimes=JAVA),
     "librdkafka": Tool(pip="outputs"),
     "mdbook": Tool(),
     "mosquitto": Tool({"mosquitto": "mosquitto", "mosquitto-clients": "mosquitto_pub"}),
-    "mqttjs": Tool(NODE, npm="clients"),
+    "mqttjs": Tool(npm="clients", runtimes=NODE),
     "namespaces": Tool({"iproute2": "ip", "mount": "mount"}),
-    "node-red": Tool(NODE, npm="outputs/node-red"),
-    "openid-provider": Tool(NODE, pip="identity", npm="identity"),
+    "node-red": Tool(npm="outputs/node-red", runtimes=NODE),
+    "openid-provider": Tool(pip="identity", npm="identity", runtimes=NODE),
     "openssl": Tool({"openssl": "openssl"}),
     "paho-c": Tool({"paho.mqtt.c-examples": "paho_c_pub"}),
     "postgresql": Tool({"postgresql": "pg_ctlcluster"}),
     "prometheus": Tool({"prometheus": "promtool"}),
     "python": Tool(pip="clients"),
-    "python-3.9": Tool(),
     "python-linters": Tool(pip="lint"),
     "rclone": Tool({"rclone": "rclone", "fuse3": "fusermount3"}),
     "rustfmt": Tool(),
     "sketch-libraries": Tool({"libcjson-dev": "/usr/include/cjson", "libmosquitto-dev": "/usr/include/mosquitto.h"}),
     "terminal": Tool({"bsdutils": "script"}),
     "tinyproxy": Tool({"tinyproxy-bin": "tinyproxy"}),
-    "typescript": Tool(NODE, npm="clients"),
-    "zigbee2mqtt": Tool(NODE, npm="outputs/zigbee2mqtt"),
+    "typescript": Tool(npm="clients", runtimes=NODE),
+    "zigbee2mqtt": Tool(npm="outputs/zigbee2mqtt", runtimes=NODE),
     "valgrind": Tool({"valgrind": "valgrind"}),
     "vault": Tool(),
     "virtual-machine": Tool(
@@ -146,9 +163,7 @@ class Installer:
 
     def __init__(self, run: Callable[[Job], Result]) -> None:
         self._run = run
-        # Tools are installed in parallel, and several need Go.
-        self._go_lock = threading.Lock()
-        # Several tools also share a package.json, and two runs of npm in one directory damage each other's files.
+        # Several tools share a package.json, and two runs of npm in one directory damage each other's files.
         self._npm_locks = {tool.npm: threading.Lock() for tool in TOOLS.values()}
         # For each requested tool, the packages that are still missing.
         self._missing: dict[str, list[str]] = {}
@@ -156,7 +171,7 @@ class Installer:
     def install(self, tools: Collection[str]) -> None:
         names = sorted(set(tools) - self._missing.keys())
         self._install_debian_packages(names)
-        self._missing |= {name: missing_packages(TOOLS[name]) for name in names}
+        self._missing |= {name: missing_packages(TOOLS[name]) + missing_runtimes(TOOLS[name]) for name in names}
         names = [name for name in names if not self._missing[name]]
         with ThreadPoolExecutor() as pool:
             # Only one pip may change the environment at a time.
@@ -185,21 +200,27 @@ class Installer:
 
     def _install_python_packages(self, names: Sequence[str]) -> None:
         venv = PYTHON.parents[1]
-        if names and not succeeds(PYTHON, "-c", "import pip"):
-            self._execute("a Python environment", [sys.executable, "-m", "venv", "--clear", venv])
+        if names:
+            self._create_python_environment(venv)
         for name in names:
             manifest = TESTS / TOOLS[name].pip / "requirements.txt"
             command: Command = [PYTHON, "-m", "pip", "install", f"--requirement={manifest}"]
             self._install_once(name, manifest, command, stamp=venv / f"installed-{name}.txt")
 
+    def _create_python_environment(self, venv: Path) -> None:
+        """Prefers the pinned Python, because with a newer one pip must compile some packages."""
+        pinned = f"python{PYTHON_VERSION}"
+        python = pinned if succeeds(pinned, "--version") else sys.executable
+        version = subprocess.check_output([python, "-c", "import sys; print(sys.version_info[:2])"], text=True).strip()
+        if not succeeds(PYTHON, "-c", f"import pip, sys; sys.exit(sys.version_info[:2] != {version})"):
+            self._execute("a Python environment", [python, "-m", "venv", "--clear", venv])
+
     def _install_other_packages(self, name: str) -> None:
         downloads = {
             "cargo-deny": self._install_cargo_deny,
-            "go": self._install_go,
             "grpcurl": self._install_grpcurl,
             "keycloak": self._install_keycloak,
             "mdbook": self._install_mdbook,
-            "python-3.9": self._install_old_python,
             "vault": self._install_vault,
         }
         if TOOLS[name].npm:
@@ -249,7 +270,7 @@ class Installer:
             return self._execute("grpcurl", from_conda_forge(f"grpcurl={GRPCURL_VERSION}", home)).has_passed
         package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
         command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
-        return self._install_go() and self._execute("grpcurl", command).has_passed
+        return self._execute("grpcurl", command).has_passed
 
     def _install_vault(self) -> bool:
         """Debian has no package."""
@@ -258,42 +279,11 @@ class Installer:
         command = from_conda_forge(f"vault={VAULT_VERSION}", TESTS / ".cache/vault")
         return bool(shutil.which("micromamba")) and self._execute("Vault", command).has_passed
 
-    def _install_old_python(self) -> bool:
-        """Debian has only one Python, so this uses an installed `python3.9` or the one from conda-forge."""
-        home = TESTS / ".cache/python-3.9"
-        if (home / "bin/python3.9").exists():
-            return True
-        command = ["python3.9", "-m", "venv", "--without-pip", str(home)]
-        if shutil.which("micromamba"):
-            command = from_conda_forge("python=3.9", home)
-        return bool(shutil.which(command[0])) and self._execute("Python 3.9", command).has_passed
-
     def _install_keycloak(self) -> bool:
         """The test cannot download Keycloak itself, because browser tests run without network access."""
         artifact = f"-Dartifact=org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz"
         command = ["mvn", "-q", "-B", "dependency:copy", artifact, f"-DoutputDirectory={KEYCLOAK_ARCHIVE.parent}"]
         return KEYCLOAK_ARCHIVE.exists() or self._execute("Keycloak", command).has_passed
-
-    def _install_go(self) -> bool:
-        with self._go_lock:
-            return self._update_go()
-
-    def _update_go(self) -> bool:
-        settings = subprocess.check_output(["go", "env", "GOVERSION", "GOOS", "GOARCH"], text=True, cwd="/")
-        version, system, architecture = settings.splitlines()
-        if tuple(map(int, re.findall(r"\d+", version)[:2])) >= GO_VERSION[:2]:
-            return True
-        name = f"go{'.'.join(map(str, GO_VERSION))}.{system}-{architecture}"
-        home = TESTS / ".cache" / name
-        if not home.exists():
-            command = ["go", "mod", "download", "-json", f"golang.org/toolchain@v0.0.1-{name}"]
-            result = self._execute("Go", command, directory=TESTS)
-            if not result.has_passed:
-                return False
-            unpack_go(Path(json.loads(result.output[result.output.index("{") :])["Dir"]), home)
-        os.environ["PATH"] = f"{home / 'bin'}:{os.environ['PATH']}"
-        os.environ.pop("GOROOT", None)
-        return True
 
 
 def from_conda_forge(package: str, home: Path) -> list[str]:
@@ -301,26 +291,13 @@ def from_conda_forge(package: str, home: Path) -> list[str]:
 
 
 def missing_packages(tool: Tool) -> list[str]:
-    missing = [name for name, it in tool.debian.items() if not (Path(it).exists() if "/" in it else shutil.which(it))]
-    if tool.pip and not succeeds(sys.executable, "-c", "import ensurepip"):
-        missing.append("python3-venv")
-    return missing
+    return [name for name, it in tool.debian.items() if not (Path(it).exists() if "/" in it else shutil.which(it))]
+
+
+def missing_runtimes(tool: Tool) -> list[str]:
+    return [f"{it.name} {it.version_min} or newer" for it in tool.runtimes if not it.is_installed()]
 
 
 def install_component(name: str) -> bool:
     probe = ["cargo", name.removeprefix("rust"), "--version"]
     return succeeds(*probe) or (succeeds("rustup", "component", "add", name) and succeeds(*probe))
-
-
-def unpack_go(module: Path, home: Path) -> None:
-    """A module is read-only, has no executable files, and no `go.mod` but its own."""
-    partial = home.with_name("go.partial")
-    shutil.rmtree(partial, ignore_errors=True)
-    for source in (it for it in module.rglob("*") if it.is_file()):
-        relative = source.relative_to(module)
-        copy = partial / (relative.with_name("go.mod") if source.name == "_go.mod" else relative)
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(source, copy)
-        if relative.is_relative_to("bin") or relative.is_relative_to("pkg/tool"):
-            copy.chmod(0o755)
-    partial.rename(home)

@@ -29,7 +29,7 @@ class Rate:
     def __str__(self) -> str:
         return f"{self.per_second:,.0f}/s at {self.cpu_us:.0f} µs of CPU"
 
-    def beside(self, peer: "Rate", name: str) -> str:
+    def beside(self, peer: Rate, name: str) -> str:
         shares = f"{self.per_second / peer.per_second:.2f} of their rate, {peer.cpu_us / self.cpu_us:.2f} by CPU"
         return f"{self}; {name} {peer}: {shares}"
 

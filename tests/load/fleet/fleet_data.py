@@ -38,7 +38,7 @@ class SavedData:
         """Empty if nothing is saved."""
         return json.loads(self.details_file.read_text()) if self.details_file.exists() else {}
 
-    def save(self, node: Node, details: dict[str, Any], earlier: "SavedData | None" = None) -> None:
+    def save(self, node: Node, details: dict[str, Any], earlier: SavedData | None = None) -> None:
         """Pauses the running node for the copy."""
         details = details | {"applied_index": node.metric("raft_applied_index")}
         self.details_file.unlink(missing_ok=True)
@@ -46,7 +46,7 @@ class SavedData:
             copy_tree(node.server.data, self.path, earlier.path if earlier else None)
         self.details_file.write_text(json.dumps(details))
 
-    def move_to(self, other: "SavedData") -> None:
+    def move_to(self, other: SavedData) -> None:
         other.remove()
         self.path.rename(other.path)
         self.details_file.rename(other.details_file)

@@ -33,7 +33,7 @@ class Variant:
     slow: bool = False
 
     @classmethod
-    def parse(cls, text: str) -> "Variant":
+    def parse(cls, text: str) -> Variant:
         return cls(**{word: True for word in text.split("+") if word != "plain"})
 
     def __str__(self) -> str:

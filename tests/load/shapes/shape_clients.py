@@ -36,7 +36,7 @@ class ShapeError(Exception):
 
 
 class Client:
-    def __init__(self, run: "Run", client_id: str, port: int, version: int, **options: Any) -> None:
+    def __init__(self, run: Run, client_id: str, port: int, version: int, **options: Any) -> None:
         self.run, self.client_id, self.version, self.last_id = run, client_id, version, 0
         self.input, self.output, self.is_blocked = b"", bytearray(), False
         self.on_message: Callable[[bytes], None] | None = None
@@ -68,7 +68,7 @@ class Client:
             identifier = b"\x0b" + raw_mqtt.variable_integer(packet_id)
         self.send(raw_mqtt.subscribe(*filters, qos=options, packet_id=packet_id, properties=self.properties(identifier)))
 
-    def subscribe(self, filters: Sequence[str], qos: int | None = None) -> "Client":
+    def subscribe(self, filters: Sequence[str], qos: int | None = None) -> Client:
         for start in range(0, len(filters), FILTERS_PER_PACKET):
             self.start_subscribe(filters[start : start + FILTERS_PER_PACKET], qos)
             self.run.expect(SUBACK)
