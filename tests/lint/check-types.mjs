@@ -1,21 +1,27 @@
-// `tsc --checkJs` for the files that are named. `tsc` itself would also report on the exempt files that they import.
+// `tsc --checkJs` for the files that are named. `tsc` itself also reports on the exempt files that they import.
 
-import ts from 'typescript';
+import { spawnSync } from 'node:child_process';
 
 const files = process.argv.slice(2);
-const options = {
-  allowJs: true,
-  checkJs: true,
-  noEmit: true,
-  // A parameter without a type in JSDoc is an error.
-  noImplicitAny: true,
-  target: ts.ScriptTarget.ES2023,
-  module: ts.ModuleKind.ES2022,
-  moduleResolution: ts.ModuleResolutionKind.Bundler,
-  types: [],
-};
-const host = ts.createCompilerHost(options);
-const program = ts.createProgram(files, options, host);
-const errors = ts.sortAndDeduplicateDiagnostics(files.flatMap((file) => ts.getPreEmitDiagnostics(program, program.getSourceFile(file))));
-process.stdout.write(ts.formatDiagnostics(errors, host));
-process.exitCode = errors.length > 0 ? 1 : 0;
+const options = [
+  ...['--allowJs', '--checkJs', '--noEmit', '--pretty', 'false'],
+  // A parameter without a type in JSDoc is an error. The exempt files lack the types for the other strict checks.
+  ...['--strict', 'false', '--noImplicitAny'],
+  ...['--target', 'es2023', '--module', 'es2022', '--moduleResolution', 'bundler'],
+];
+const tsc = spawnSync(`${import.meta.dirname}/node_modules/.bin/tsc`, [...options, ...files], {
+  encoding: 'utf8',
+  maxBuffer: Infinity,
+});
+if (tsc.error) throw tsc.error;
+
+// A diagnostic starts with `FILE(LINE,COLUMN): ` unless it concerns the options, and continues on indented lines.
+const diagnostics = tsc.stdout.split(/^(?=\S)/m).filter(Boolean);
+const errors = diagnostics.filter((text) => {
+  const file = /^(.+?)\(\d+,\d+\): /.exec(text)?.[1];
+  // After a syntax error (TS1xxx) in any file, `tsc` checks no types.
+  return !file || files.includes(file) || /: error TS1\d{3}:/.test(text);
+});
+const hasCrashed = tsc.stderr !== '' || tsc.signal !== null || (tsc.status !== 0 && diagnostics.length === 0);
+process.stdout.write(errors.join('') + tsc.stderr);
+process.exitCode = errors.length > 0 || hasCrashed ? 1 : 0;
