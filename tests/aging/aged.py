@@ -25,7 +25,7 @@ class AgingClock:
         self.stage, self.skipped_s = stage, 0
         self.file, self.library = stage.file("skipped", "\0" * 8), stage.folder / "preload.so"
         source = pathlib.Path(__file__).with_name("preload.c")
-        succeed("cc", "-O1", "-shared", "-fPIC", source, "-o", self.library, "-ldl")
+        succeed("cc", "-std=gnu23", "-O1", "-shared", "-fPIC", source, "-o", self.library, "-ldl")
 
     def skip(self, seconds, nodes):
         """Returns when the nodes have new leases."""

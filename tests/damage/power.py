@@ -48,7 +48,7 @@ class Ext4Disk:
 def kill_settings(stage, directory):
     """The environments that kill a process before its first, second, ... fsync below `directory`."""
     library = stage.folder / "kill_at_step.so"
-    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).with_name("kill_at_step.c"), "-o", library)
+    succeed("cc", "-std=gnu23", "-shared", "-fPIC", pathlib.Path(__file__).with_name("kill_at_step.c"), "-o", library)
     settings = {"LD_PRELOAD": str(library), "KILL_DIRECTORY": str(directory), "KILL_ONLY_AT_SYNC": "1"}
     return (settings | {"KILL_STEP": str(step)} for step in itertools.count(1))
 

@@ -74,7 +74,7 @@ class EmbeddedClient:
     def __init__(self, node, *libraries):
         self.node, self.program, self.ca = node, node.stage.folder / libraries[0], node.stage.folder / "ca.der"
         flags = [f"-DUSE_{libraries[0].upper()}", *(f"-l{library}" for library in libraries)]
-        succeed("cc", SOURCES / "tls_client.c", "-o", self.program, *flags)
+        succeed("cc", "-std=gnu23", SOURCES / "tls_client.c", "-o", self.program, *flags)
         self.ca.write_bytes(ssl.PEM_cert_to_DER_cert((node.data / "pki/ca.pem").read_text()))
 
     def connect(self, server_name, *options):

@@ -79,7 +79,7 @@ def damaged_header_and_snapshot(stage):
 
 def recovery_killed_at_every_step(stage):
     library = stage.folder / "kill_at_step.so"
-    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
+    succeed("cc", "-std=gnu23", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
     node = Node(stage).up()
     node.run("node", "snapshot")
     segment = damage_creation(node)

@@ -13,7 +13,7 @@ from stage import same, succeed, until
 def killed_at_every_step(stage):
     """A node that was killed while it created its log failed every later start with "File exists"."""
     library = stage.folder / "kill_at_step.so"
-    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
+    succeed("cc", "-std=gnu23", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "kill_at_step.c", "-o", library)
     node = Node(stage)
     healthy = node.environment
     for step in itertools.count(1):
@@ -50,7 +50,7 @@ def power_cut_at_every_step(stage):
 def directories_and_audit_records_are_synced(stage):
     """A power cut could lose the data directory, a new log's files, and half a minute of audit records."""
     library = stage.folder / "log_syncs.so"
-    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "log_syncs.c", "-o", library)
+    succeed("cc", "-std=gnu23", "-shared", "-fPIC", pathlib.Path(__file__).parents[1] / "log_syncs.c", "-o", library)
     node = Node(stage, settings={"LD_PRELOAD": str(library)}).up()
 
     def syncs(path):

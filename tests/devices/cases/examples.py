@@ -46,5 +46,6 @@ def check_device(fleet, command):
 def arduino_sketch(stage):
     fleet, program = Fleet(stage), stage.folder / "sketch"
     source = stage.file("sketch.cpp", re.sub(r"#include <\w+\.h>", "", configured("esp32/esp32.ino", fleet.node)))
-    succeed("c++", "-Wall", "-Werror", "-include", SOURCES / "arduino.h", source, "-o", program, "-lmosquitto", "-lcjson")
+    flags = ["-std=c++23", "-Wall", "-Werror"]
+    succeed("c++", *flags, "-include", SOURCES / "arduino.h", source, "-o", program, "-lmosquitto", "-lcjson")
     check_device(fleet, [program])

@@ -216,7 +216,8 @@ def issuer_changes(stage):
 
 def expiry(stage):
     library, control = stage.folder / "machine.so", stage.folder / "clock"
-    succeed("cc", "-shared", "-fPIC", pathlib.Path(__file__).parents[2] / "harness/src/machine.c", "-ldl", "-o", library)
+    source = pathlib.Path(__file__).parents[2] / "harness/src/machine.c"
+    succeed("cc", "-std=gnu23", "-shared", "-fPIC", source, "-ldl", "-o", library)
     node = Node(stage, settings={"LD_PRELOAD": str(library), "MACHINE_CONTROL_FILE": str(control)})
 
     def restart_at(hours):

@@ -30,7 +30,7 @@ class Delays:
         self.stage, self.one_way_s = stage, 0.0
         self.control, library = stage.folder / "machine.control", stage.folder / "machine.so"
         self.control.write_bytes(CONTROL.pack(0))
-        succeed("cc", "-shared", "-fPIC", MACHINE_SOURCE, "-ldl", "-o", library)
+        succeed("cc", "-std=gnu23", "-shared", "-fPIC", MACHINE_SOURCE, "-ldl", "-o", library)
         stage.environment |= {"LD_PRELOAD": str(library), "MACHINE_CONTROL_FILE": str(self.control)}
 
     def set(self, fsync_ms: int, round_trip_ms: int) -> None:

@@ -27,7 +27,7 @@ class SteppedNode(Node):
     def __init__(self, stage):
         library, self.clock = stage.folder / "machine.so", stage.folder / "clock"
         source = pathlib.Path(__file__).parents[2] / "harness/src/machine.c"
-        succeed("cc", "-shared", "-fPIC", source, "-ldl", "-o", library)
+        succeed("cc", "-std=gnu23", "-shared", "-fPIC", source, "-ldl", "-o", library)
         self.clock.write_bytes(bytes(88))
         super().__init__(stage, settings={"LD_PRELOAD": str(library), "MACHINE_CONTROL_FILE": str(self.clock)})
 
