@@ -16,7 +16,9 @@ const CONTROL_BYTES: usize = 96;
 static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
     let library = janitor::new_directory("machine-").join("machine.so");
     let mut compiler = Command::new("cc");
-    compiler.args(["-std=gnu23", "-shared", "-fPIC", "-Wall", "-Werror", "-xc", "-", "-ldl", "-o"]).arg(&library);
+    compiler
+        .args(["-std=gnu23", "-shared", "-fPIC", "-Wall", "-Werror", "-xc", "-", "-ldl", "-o"])
+        .arg(&library);
     script::finish(&mut compiler, include_str!("machine.c"));
     library
 });
