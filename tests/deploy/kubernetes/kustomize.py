@@ -1,7 +1,8 @@
 """Manifests that were rendered without access to the cluster: those for Kustomize, and those of `helm template`."""
 
 CERTIFICATES = """
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=ca -keyout ca.key -out ca.crt
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=ca -keyout ca.key -out ca.crt \\
+        -addext keyUsage=critical,keyCertSign,cRLSign
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=mqtt -CA ca.crt -CAkey ca.key \\
         -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:mqtt.example.com -keyout tls.key -out tls.crt
 """

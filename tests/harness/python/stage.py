@@ -144,7 +144,9 @@ class Stage(contextlib.ExitStack):
         number = next(self.numbers)
         ca, ca_key, certificate, key = (self.folder / f"{it}-{number}.pem" for it in ("ca", "ca-key", "cert", "key"))
         new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-        succeed(*new, "-subj", f"/CN=authority {number}", "-keyout", ca_key, "-out", ca)
+        # Python's default context rejects a CA without a key usage.
+        usage = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]
+        succeed(*new, "-subj", f"/CN=authority {number}", "-keyout", ca_key, "-out", ca, *usage)
         extensions = ["-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=DNS:localhost,IP:{HOST}"]
         succeed(
             *new, "-subj", "/CN=target", "-CA", ca, "-CAkey", ca_key, "-keyout", key, "-out", certificate, *extensions
