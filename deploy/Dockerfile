@@ -1,6 +1,6 @@
 # Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.11.0 .
 
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /source
 # Cargo features, such as otlp (traces).
 ARG FEATURES=""

@@ -22,12 +22,13 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     # The packages need this system's C library or a newer one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/languages
       - run: deploy/release/assemble --check "$GITHUB_REF_NAME" "$IMAGE" target/packages
       - run: deploy/packages/build
       - name: Install the package and run the demo
@@ -57,10 +58,10 @@ jobs:
           pattern: packages-*
           merge-multiple: true
           path: target/packages
-      - name: Install Helm, Syft and mdBook
+      - name: Install Python, Helm, Syft and mdBook
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge \
-              kubernetes-helm=4.2 syft=1.44 mdbook=0.5.2
+              "python=$(cat .python-version)" kubernetes-helm=4.2 syft=1.44 mdbook=0.5.2
           echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
       - name: Build the manual
         run: |
