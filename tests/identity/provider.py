@@ -50,7 +50,7 @@ class Provider(Server):
             overrides={},
         )
         script = pathlib.Path(__file__).with_suffix(".mjs")
-        super().__init__(stage, name, [installed("node", "nodejs"), script, self.file])
+        super().__init__(stage, name, [installed("node", "Node.js"), script, self.file])
         self.up()
 
     def set(self, **settings):

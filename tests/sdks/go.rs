@@ -16,7 +16,7 @@ fn program() -> &'static PathBuf {
         let program = built("go").join("scenarios");
         let mut build = Command::new("go");
         build.args(["build", "-buildvcs=false"]).args(FLAGS).arg("-o").arg(&program);
-        succeed(build.current_dir(sources("go")), "", "golang-go");
+        succeed(build.current_dir(sources("go")), "", "Go");
         program
     })
 }
@@ -53,7 +53,7 @@ fn play(scenario: &str, mut plan: Value) {
     let mut command = Command::new(program());
     plan["endpoint"] = endpoint().into();
     plan["token"] = rookery(&["token", "create", scenario, "--role", "editor"])["secret"].clone();
-    succeed(command.arg(scenario).env("SSL_CERT_FILE", node().ca_path()), &plan.to_string(), "golang-go");
+    succeed(command.arg(scenario).env("SSL_CERT_FILE", node().ca_path()), &plan.to_string(), "Go");
 }
 
 #[test]

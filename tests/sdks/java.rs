@@ -23,13 +23,13 @@ fn folder() -> &'static PathBuf {
         fetch
             .args(["--batch-mode", "--quiet", "dependency:copy"])
             .arg(format!("-Dlibraries={}", folder.display()));
-        succeed(fetch.current_dir(&sources), "", "maven");
+        succeed(fetch.current_dir(&sources), "", "Maven");
         let mut compile = Command::new("javac");
         compile.args(["-cp", "paho-3.jar:paho-5.jar", "-d", "."]).current_dir(&folder);
         compile.args(
             ["Plan.java", "Drained.java", "Version3.java", "Version5.java"].map(|file| sources.join(file)),
         );
-        succeed(&mut compile, "", "default-jdk-headless");
+        succeed(&mut compile, "", "a JDK");
         folder
     })
 }
@@ -47,7 +47,7 @@ fn carry_out(node: &Node, program: &str, library: &str, listeners: &[(&str, &str
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-cp", &format!(".:{library}"), program]).args(&addresses);
     let plan = format!("{}\n{login}\n{PASSWORD}\n", node.ca_path().display());
-    let said = succeed(java.current_dir(folder()), &plan, "default-jdk-headless");
+    let said = succeed(java.current_dir(folder()), &plan, "a JDK");
     assert_eq!(said.lines().collect::<Vec<_>>(), addresses, "each is named when it has worked");
 }
 

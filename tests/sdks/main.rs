@@ -31,11 +31,11 @@ fn built(language: &str) -> PathBuf {
     folder
 }
 
-/// Runs a program that must succeed, and returns what it has printed. `package` is where Debian has it.
+/// Runs a program that must succeed, and returns what it has printed. `package` is what provides it.
 fn succeed(command: &mut Command, input: &str, package: &str) -> String {
     let program = command.get_program().display().to_string();
     let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = started.unwrap_or_else(|error| panic!("{program} (Debian package {package}): {error}"));
+    let mut child = started.unwrap_or_else(|error| panic!("{program} (from {package}): {error}"));
     let mut pipe = child.stdin.take().expect("standard input was asked for");
     // If it has ended already, its status says why.
     let _ = pipe.write_all(input.as_bytes());
@@ -43,6 +43,6 @@ fn succeed(command: &mut Command, input: &str, package: &str) -> String {
     let output = child.wait_with_output().expect("it is our child");
     let (said, complaint) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{program} (Debian package {package}) failed:\n{said}{complaint}");
+    assert!(output.status.success(), "{program} (from {package}) failed:\n{said}{complaint}");
     said.into_owned()
 }

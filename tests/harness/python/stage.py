@@ -38,7 +38,7 @@ def same(found, expected):
 
 def installed(program, package):
     path = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin")
-    assert path, f"{program} is missing: install the Debian package {package}"
+    assert path, f"{program} is missing: install {package}"
     return path
 
 

@@ -94,7 +94,7 @@ def node_red(stage, mosquitto):
     offline = {"httpAdminRoot": False, "httpNodeRoot": False, "telemetry": {"enabled": False}}
     settings = stage.file("settings.js", f"module.exports = {json.dumps(offline | {'credentialSecret': False})};")
     file = stage.file("flows.json", json.dumps([{"id": "tab", "type": "tab"}, *flows]))
-    command = [installed("node", "nodejs"), NODE_RED, "--userDir", stage.folder, "--settings", settings, file]
+    command = [installed("node", "Node.js"), NODE_RED, "--userDir", stage.folder, "--settings", settings, file]
     server = Server(stage, "node-red", command)
     server.start()
 

@@ -57,7 +57,7 @@ def libraries():
             for old in LIBRARIES.glob("*.jar"):
                 old.unlink()
             goal = ["dependency:copy-dependencies", f"-DoutputDirectory={LIBRARIES}"]
-            subprocess.run([installed("mvn", "maven"), "-q", "-B", "-f", manifest, *goal], check=True)
+            subprocess.run([installed("mvn", "Maven"), "-q", "-B", "-f", manifest, *goal], check=True)
             stamp.write(manifest.read_text())
     return f"{LIBRARIES}/*"
 
@@ -68,14 +68,14 @@ class Target:
     def __init__(self, stage, count=1, size_max=SIZE_MAX, session_ms=0):
         self.stage, self.brokers = stage, {}
         self.java = [
-            installed("java", "default-jdk-headless"),
+            installed("java", "a JDK"),
             "-Xmx512m",
             "-XX:TieredStopAtLevel=1",
             "-XX:-UsePerfData",
         ]
         self.java += [f"-Djava.io.tmpdir={stage.folder}", "-cp", f"{libraries()}:{stage.folder}"]
         succeed(
-            installed("javac", "default-jdk-headless"),
+            installed("javac", "a JDK"),
             "-proc:none",
             "-cp",
             libraries(),
