@@ -26,7 +26,6 @@ def run(*command, **options):
 def from_tarball(packages, directory):
     (packed,) = packages.glob("*-linux.tar.gz")
     with tarfile.open(packed) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # the Python of Debian 12 has no filters
         archive.extractall(directory)
     (top,) = directory.iterdir()
     assert (top / "systemd/rookery.service").exists() and (top / "docs/operations/install.md").exists()
@@ -83,8 +82,7 @@ def from_image(packages, directory):
         settings = json.load(archive.extractfile(described["Config"]))["config"]
         with tarfile.open(fileobj=archive.extractfile(described["Layers"][0])) as layer:
             owner = layer.getmember(settings["Env"][1].split("=/")[1]).uid
-            layer.extraction_filter = getattr(tarfile, "fully_trusted_filter" if IS_ROOT else "data_filter", None)
-            layer.extractall(directory)
+            layer.extractall(directory, filter="fully_trusted" if IS_ROOT else "data")
     assert settings["User"] == f"{owner}:{owner}"
     if IS_ROOT:
         # Nothing but the image: its own loader and libraries.
