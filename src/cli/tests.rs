@@ -1,7 +1,5 @@
 //! Tests of argument parsing and help. `tests/cli` runs the commands against a node.
 
-use clap::Parser as _;
-
 use super::*;
 
 #[test]

@@ -118,7 +118,7 @@ async fn measure(
 ) -> Result<(), DemoError> {
     let mut sensor = AwakeDevice::wake(site, connection, memory).await?;
     let usual_temperature = if measures == "temperature" { around } else { 18.0 + f64::from(number) };
-    for step in 0_u32.. {
+    for step in (0..=u32::MAX).cycle() {
         let (payload, began) = (format!("{{\"{measures}\": {:.1}}}", wander(around, step)), now());
         sensor.publish(&format!("$me/device/events/{measures}"), &payload).await?;
         sensor.memory.temperature = wander(usual_temperature, step);
@@ -133,7 +133,7 @@ async fn measure(
 /// Runs the sprinkler's cycle: sleep, connect, report, handle messages, disconnect.
 async fn wake_and_sleep(site: &DemoSite, connection: MqttConnection, mut memory: DeviceMemory) {
     let usual_temperature = memory.temperature;
-    for step in 0_u32.. {
+    for step in (0..=u32::MAX).cycle() {
         sleep(Duration::from_secs(memory.interval_s)).await;
         memory.temperature = wander(usual_temperature, step);
         let awake = async {
@@ -169,7 +169,7 @@ async fn archive(site: &DemoSite, fleet: &DemoFleet) {
         }
         Ok(session.close().await?)
     };
-    for turn in 0_u32.. {
+    for turn in (0..=u32::MAX).cycle() {
         // Subscribe only once: if the user deletes the session, no new backlog builds up.
         let _ = fetch(turn == 0).await;
         sleep(offline_time).await;

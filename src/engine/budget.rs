@@ -144,7 +144,7 @@ impl MemoryBudget {
     pub fn try_hold(self: &Arc<Self>, bytes: u64) -> Option<MemoryHold> {
         let max = self.held_max.load(Ordering::Relaxed);
         let fitting = |held: u64| held.checked_add(bytes).filter(|total| *total <= max);
-        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
+        self.held.try_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
         Some(MemoryHold { budget: Arc::clone(self), bytes })
     }
 

@@ -147,7 +147,7 @@ impl Identities {
                 match allowed.topics {
                     Ok(supplied) => {
                         let identity = client.identity(allowed.device, supplied.list.clone());
-                        let supplied = Some(&supplied).filter(|_| !authenticator.topics_from.is_empty());
+                        let supplied = (!authenticator.topics_from.is_empty()).then_some(&supplied);
                         self.catalog()
                             .read(|catalog| check_admission(catalog, identity, supplied, &mut checks))
                     }

@@ -26,6 +26,10 @@ const LOG_TARGET: &str = "rookery::observe::logging";
 /// such clients are served normally.
 const SERVER_NAMES: &str = "rustls::msgs::handshake";
 
+/// The target under which the storage library warns about small cache shards, on any machine with many cores. That
+/// concerns filter blocks that are neither partitioned nor pinned, and the queues have none.
+const TREE_TUNING: &str = "lsm_tree::tree";
+
 /// How long a panicking thread waits for its log line to be written: the process may end with it.
 const PANIC_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -95,8 +99,12 @@ pub fn start(json: bool, filter: &str, has_collector: bool) -> Result<FlushGuard
             "log lines were dropped: they were not read in time, or could not be written"
         );
     })?;
-    let is_line = filter_fn(|metadata| !matches!(metadata.target(), SPANS | SERVER_NAMES))
-        .with_max_level_hint(LevelFilter::TRACE);
+    let is_line = filter_fn(|metadata| match metadata.target() {
+        SPANS | SERVER_NAMES => false,
+        TREE_TUNING => *metadata.level() != tracing::Level::WARN,
+        _ => true,
+    })
+    .with_max_level_hint(LevelFilter::TRACE);
     let lines = tracing_subscriber::fmt::layer().with_writer(output.clone()).with_ansi(false);
     let lines = if json { lines.json().boxed() } else { lines.boxed() };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filtering.and(is_line)));

@@ -112,7 +112,7 @@ fn a_reverted_file_brings_back_what_was_pruned_but_nothing_that_was_deleted() {
 /// Each of three devices is usually listed, with some of its two certificates. The last certificate can move.
 fn random_file<'a>(random: &mut StdRng, registry: &str, pool: &'a [Certificate; 7]) -> Vec<Entry<'a>> {
     let (mut entries, holder) = (Vec::new(), random.random_range(0..5_usize));
-    for (number, own) in pool.chunks_exact(2).enumerate() {
+    for (number, own) in pool.as_chunks::<2>().0.iter().enumerate() {
         let mut certificates: Vec<_> = own.iter().filter(|_| random.random_bool(0.5)).collect();
         certificates.extend(pool.last().filter(|_| number == holder));
         let has_password = certificates.is_empty() || random.random_bool(0.1);

@@ -58,7 +58,7 @@ impl ElectionGuard {
         let mut vote = raft.metrics().borrow().vote;
         let mut voted_at = Instant::now();
         let mut checked_at = now_ns();
-        for round in 0_u32.. {
+        for round in (0..=u32::MAX).cycle() {
             rounds.tick().await;
             let is_late = Duration::from_nanos(now_ns().saturating_sub(checked_at)) > LATE;
             let slack = election_slack(self.voters.history.sync_latency().current());

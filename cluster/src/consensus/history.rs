@@ -76,6 +76,7 @@ impl History {
     ///
     /// # Errors
     /// When the vote cannot be written.
+    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
     pub(crate) async fn begin(
         &self,
         log: &LogStore,

@@ -72,7 +72,6 @@ impl MachineRecords {
     }
 
     /// Scans the key range `from..to`.
-    #[must_use]
     pub fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
         without_prefix(self.tree.scan(&self.key(from), &self.key(to)))
     }

@@ -181,7 +181,7 @@ impl DiskGuard {
         }
         self.check_for(importance)?;
         let take = |free: u64| Some(free.saturating_sub(bytes));
-        let _previous = self.space.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let _previous = self.space.free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         Ok(())
     }
 }

@@ -386,8 +386,11 @@ pub fn registry_to_pb(
         mailbox_s: Some(registry.attributes.sessions.mailbox_s).filter(|seconds| *seconds > 0),
         reject_expired_certificates: Some(registry.attributes.sessions.reject_expired_certificates),
         // Turning off the setting that it needs turns it off too.
-        disconnect_expired_certificates: Some(registry.attributes.sessions.disconnect_expired_certificates)
-            .filter(|_| registry.attributes.sessions.reject_expired_certificates),
+        disconnect_expired_certificates: registry
+            .attributes
+            .sessions
+            .reject_expired_certificates
+            .then_some(registry.attributes.sessions.disconnect_expired_certificates),
         omits_passwords,
         // Without the key, `apply` keeps these labels too.
         kept_labels: (1..=LABELS_MAX)

@@ -129,7 +129,7 @@ async fn one_loop(
     let mut missed = Vec::new();
     for turn in 0.. {
         let is_left = |left: u64| left.checked_sub(1);
-        if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_left).is_err() {
+        if left.try_update(Ordering::Relaxed, Ordering::Relaxed, is_left).is_err() {
             break;
         }
         let topic = format!("p1/{number}/{turn}");

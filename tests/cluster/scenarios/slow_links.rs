@@ -163,7 +163,7 @@ fn long_large_messages_pass_a_link_that_qos_0_fills() {
             let (chunk, mut received_bytes) = (vec![7; 50_000], 0);
             // Twenty messages in flight keep the link's buffer full, and stay below the limits of the subscriber.
             let flood = async {
-                for sent in 0.. {
+                for sent in 0..=u64::MAX {
                     writer.publish_unacknowledged("flood", &chunk).await;
                     if sent >= 20 {
                         received_bytes += reader.receive().await.payload.len() as u64;

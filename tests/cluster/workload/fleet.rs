@@ -225,8 +225,7 @@ pub fn clean(entities: &Entities, nodes: usize) -> Fleet {
         visitor.stay = Some(VISIT);
         visitor.pace = SLOW;
     }
-    for number in 0..RIVALRIES {
-        let device = &entities.devices[number];
+    for (number, device) in entities.devices[..RIVALRIES].iter().enumerate() {
         let rival = fleet.add(device, format!("rival-{number}"), number % nodes);
         rival.pace = SLOW;
         rival.stay = Some(VISIT);

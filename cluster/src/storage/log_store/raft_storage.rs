@@ -144,6 +144,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogStore {
+    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
     async fn purge_in_one_write(&self, log_id: LogId) -> Result<(), StorageError> {
         let (start, end) = {
             let mut state = self.inner.state.lock();
@@ -169,6 +170,7 @@ impl LogStore {
     }
 
     /// If the stored vote makes this node the leader, durably downgrades it to an uncommitted vote for itself.
+    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
     pub(crate) async fn relinquish(&self, node_id: u64) -> Result<(), StorageError> {
         match self.vote() {
             Some(vote) if vote.committed && vote.leader_id.node_id == node_id => {

@@ -30,7 +30,7 @@ impl AccessList {
     /// A user's publish or read entries in evaluation order: `topic` before `pattern` lines, each with denials first.
     pub(super) fn entries(&self, user: &str, is_publish: bool) -> impl Iterator<Item = &AccessEntry> {
         // Mosquitto applies no patterns to usernames that contain wildcards.
-        let patterns = Some(&self.patterns).filter(|_| !user.contains(['+', '#']));
+        let patterns = (!user.contains(['+', '#'])).then_some(&self.patterns);
         let own = if user == ANONYMOUS { Some(&self.anonymous) } else { self.users.get(user) };
         let lines = own.into_iter().chain(patterns).flatten();
         lines

@@ -162,13 +162,12 @@ impl Frames {
 
 /// Unmasks `bytes`, and rotates the mask so that it lines up with the next byte.
 fn unmask(bytes: &mut [u8], mask: &mut [u8; 4]) {
-    let mut groups = bytes.chunks_exact_mut(4);
-    for group in &mut groups {
+    let (groups, rest) = bytes.as_chunks_mut::<4>();
+    for group in groups {
         for (byte, part) in group.iter_mut().zip(*mask) {
             *byte ^= part;
         }
     }
-    let rest = groups.into_remainder();
     for (byte, part) in rest.iter_mut().zip(*mask) {
         *byte ^= part;
     }

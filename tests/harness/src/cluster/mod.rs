@@ -478,9 +478,9 @@ pub fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> 
 /// Keeps the last value of each flag.
 fn without_repetition(arguments: &mut Vec<String>) {
     let mut kept: Vec<[String; 2]> = Vec::new();
-    for pair in arguments.chunks_exact(2) {
+    for pair in arguments.as_chunks::<2>().0 {
         kept.retain(|[flag, _]| *flag != pair[0]);
-        kept.push([pair[0].clone(), pair[1].clone()]);
+        kept.push(pair.clone());
     }
     *arguments = kept.into_iter().flatten().collect();
 }
