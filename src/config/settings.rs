@@ -263,7 +263,7 @@ settings! {
     RawOutputs "outputs" {
         /// Private networks in which any editor may configure targets.
         allow_networks: Texts = Texts::More(Vec::new());
-        /// Memory for the messages of all outputs, up to an eighth of the node's. At the limit, reading pauses.
+        /// Memory for the messages of all outputs, up to a sixteenth of the node's. At the limit, reading pauses.
         memory_bytes_max: usize = 64 * 1024 * 1024, 1024 * 1024..=u64::MAX;
     }
 

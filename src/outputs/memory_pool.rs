@@ -13,7 +13,7 @@ const LOAN_FACTOR: usize = 4;
 /// The pool is short while less than this part of it is free.
 const SHORTAGE_DIVISOR: usize = 4;
 /// The pool is at most this part of the node's memory limit.
-const NODE_LIMIT_DIVISOR: u64 = 8;
+const NODE_LIMIT_DIVISOR: u64 = 16;
 
 pub(crate) struct MemoryPool {
     configured: usize,
@@ -197,7 +197,7 @@ mod tests {
         let pool = MemoryPool::new(64 << 20);
         let mut charge = pool.account().charge();
         assert_eq!(charge.grow_within_guarantee(40 << 20), 40 << 20);
-        pool.fit_into(256 << 20);
+        pool.fit_into(512 << 20);
         assert!(pool.total() == 32 << 20 && pool.is_short());
         assert_eq!(charge.grow_within_guarantee(1), 0);
         pool.fit_into(u64::MAX);

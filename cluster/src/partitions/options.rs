@@ -13,6 +13,7 @@ use crate::interface::options::{SCRUB_INTERVAL, SyncObserver};
 
 const SEGMENT_BYTES: Threshold<u64> = Threshold::new(8 << 20, 16 * 1024);
 const CHECKPOINT_BYTES: Threshold<u64> = Threshold::new(32 << 20, 256 * 1024);
+pub(super) const CACHE_BYTES: Threshold<u64> = Threshold::new(16 << 20, 128 << 10);
 
 /// The settings of a node's partitions.
 #[derive(Clone)]
@@ -21,6 +22,8 @@ pub struct PartitionOptions {
     pub segment_bytes: u64,
     /// A checkpoint begins after this many bytes. Default 32 MiB. A small disk lowers this and the segment size.
     pub checkpoint_bytes: u64,
+    /// The cache for the blocks of tables. Default 16 MiB.
+    pub cache_bytes: u64,
     /// Overrides the default of [`crate::DiskReserve::queue_bytes`].
     pub disk_reserve_bytes: Option<u64>,
     /// The rate limit for incoming snapshots. Default: no limit.
@@ -44,6 +47,7 @@ impl Default for PartitionOptions {
         PartitionOptions {
             segment_bytes: SEGMENT_BYTES.get(),
             checkpoint_bytes: CHECKPOINT_BYTES.get(),
+            cache_bytes: CACHE_BYTES.get(),
             disk_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
             commit_interval: COMMIT_INTERVAL,

@@ -55,6 +55,11 @@ pub fn unsaved_queue_bytes_max(limit_bytes: u64) -> u64 {
     limit_bytes / 32
 }
 
+/// The most that the queues may cache of their files. The cache never shrinks, and no credit pays for it.
+pub fn queue_cache_bytes_max(limit_bytes: u64) -> u64 {
+    limit_bytes / 32
+}
+
 /// Work that is under way at a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PendingWork {

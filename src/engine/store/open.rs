@@ -26,7 +26,7 @@ use super::rejoin;
 use super::replica::{ApplyObserver, CatalogReplica};
 use super::silence::SilenceReview;
 use super::strictness;
-use crate::domain::memory::unsaved_queue_bytes_max;
+use crate::domain::memory::{queue_cache_bytes_max, unsaved_queue_bytes_max};
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
 use crate::observe::histogram::Histogram;
@@ -213,6 +213,7 @@ impl Store {
         let mut options = PartitionOptions { move_bytes_per_second: self.move_bytes_per_second, ..options };
         options.checkpoint_bytes =
             options.checkpoint_bytes.min(unsaved_queue_bytes_max(self.memory_limit_bytes));
+        options.cache_bytes = options.cache_bytes.min(queue_cache_bytes_max(self.memory_limit_bytes));
         options.disk_reserve_bytes = self.queue_reserve_bytes;
         options.verify.interval = self.verify_interval;
         Ok(self.node.start_partitions(owner, options)?)

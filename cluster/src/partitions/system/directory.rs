@@ -64,6 +64,7 @@ pub fn stored_replica_count(data_dir: &Path) -> io::Result<usize> {
 pub(super) struct QueueFiles {
     pub(super) data_dir: PathBuf,
     pub(super) budget: SpaceBudget,
+    pub(super) cache_bytes: u64,
 }
 
 impl QueueFiles {
@@ -89,7 +90,7 @@ impl QueueFiles {
             lsm_files::read_manifest(&directory.join(TREE))?;
         }
         foreign_files::move_aside(&directory.join(TREE), &self.path(FOREIGN))?;
-        let tree = LsmTree::open(&directory.join(TREE), self.budget.clone())?;
+        let tree = LsmTree::open(&directory.join(TREE), self.budget.clone(), self.cache_bytes)?;
         sync_parent(&log).and_then(|()| sync_parent(&directory)).map_err(file_error(&directory))?;
         Ok((Arc::new(segments), Arc::new(tree)))
     }
@@ -129,7 +130,7 @@ impl QueueFiles {
 
     fn write_salvage(&self, rebuild: &dyn Fn(&SalvageSource<'_>) -> io::Result<()>) -> io::Result<()> {
         let target = self.path(SALVAGING).join(TREE);
-        let copy = LsmTree::open(&target, self.budget.clone())?;
+        let copy = LsmTree::open(&target, self.budget.clone(), self.cache_bytes)?;
         let is_tree_intact = tree::copy_readable(&self.path(IN_USE).join(TREE), &copy)?;
         let log = self.path(IN_USE).join(LOG);
         fs::create_dir_all(&log)?;

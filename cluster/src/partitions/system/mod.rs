@@ -55,7 +55,7 @@ pub(crate) fn start(
         .with_queue_reserve(options.disk_reserve_bytes, Arc::clone(&guard.snapshot_bytes));
     options.checkpoint_bytes = options.checkpoint_bytes.min(budget.checkpoint_bytes());
     options.segment_bytes = options.segment_bytes.min(budget.table_bytes());
-    let files = QueueFiles { data_dir: data_dir.to_owned(), budget };
+    let files = QueueFiles { data_dir: data_dir.to_owned(), budget, cache_bytes: options.cache_bytes };
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime =
         builder.enable_all().event_interval(EVENT_INTERVAL).thread_name("partition-disk").build()?;
@@ -70,7 +70,8 @@ pub(crate) fn start(
 /// Opens the files of a node that is not running.
 pub(super) fn open_files(data_dir: &Path) -> io::Result<(Arc<dyn SegmentFiles>, Arc<dyn Tree>)> {
     let budget = SpaceBudget::new(data_dir, Arc::new(StatvfsProbe), 0, Arc::default());
-    QueueFiles { data_dir: data_dir.to_owned(), budget }.open()
+    QueueFiles { data_dir: data_dir.to_owned(), budget, cache_bytes: PartitionOptions::default().cache_bytes }
+        .open()
 }
 
 impl PartitionEnvironment for System {

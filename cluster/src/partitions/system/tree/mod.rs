@@ -28,7 +28,6 @@ use lsm_tree::{
     SequenceNumberCounter, UserKey, ValueType,
 };
 use parking_lot::Mutex;
-use rookery_thresholds::Threshold;
 
 use self::compaction::CompactionProgress;
 use self::errors::TreeErrors;
@@ -38,7 +37,6 @@ use super::budget::SpaceBudget;
 use crate::partitions::environment::{Scan, Tree, TreeWrite};
 use crate::storage::lsm_files::{self, TableFile};
 
-const CACHE_BYTES: Threshold<u64> = Threshold::new(16 << 20, 128 << 10);
 const BLOCK_BYTES: u32 = 16 * 1024;
 const COMPRESSION: CompressionType = CompressionType::Lz4;
 /// The manifest counts the runs of a level in one byte, and the library does not check for overflow.
@@ -90,11 +88,11 @@ impl Drop for TreeScan {
 
 impl LsmTree {
     /// Verifies the manifest and the tables' footers, and opens or creates the tree. Blocks are verified when read.
-    pub(super) fn open(path: &Path, budget: SpaceBudget) -> io::Result<LsmTree> {
+    pub(super) fn open(path: &Path, budget: SpaceBudget, cache_bytes: u64) -> io::Result<LsmTree> {
         let tables = if lsm_files::exists(path)? { lsm_files::read_manifest(path)? } else { Vec::new() };
         tables.iter().try_for_each(TableFile::verify_footer)?;
         let sequence = SequenceNumberCounter::default();
-        let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES.get()));
+        let cache = Arc::new(Cache::with_capacity_bytes(cache_bytes));
         let config = Config::new(path, sequence.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::clone(&cache))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))

@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use super::LsmTree;
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
 use crate::partitions::environment::{Scan, Tree as _, TreeWrite};
+use crate::partitions::options::CACHE_BYTES;
 use crate::partitions::system::budget::SpaceBudget;
 use crate::storage::test_damage::files_below;
 
@@ -107,7 +108,7 @@ struct ModelRun<'a> {
 }
 
 fn open(path: &Path, disk: &Arc<CrashingDisk>) -> LsmTree {
-    LsmTree::open(path, SpaceBudget::new(path, disk.clone(), MIB, Arc::default())).unwrap()
+    LsmTree::open(path, SpaceBudget::new(path, disk.clone(), MIB, Arc::default()), CACHE_BYTES.get()).unwrap()
 }
 
 impl<'a> ModelRun<'a> {

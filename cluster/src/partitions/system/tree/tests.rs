@@ -13,6 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::{LsmTree, UNCOMPACTED_RUNS_MAX, copy_readable, pending_compaction_bytes};
 use crate::interface::disk_space::{DiskProbe, DiskSpace};
 use crate::partitions::environment::{Scan, Tree as _};
+use crate::partitions::options::CACHE_BYTES;
 use crate::partitions::records;
 use crate::partitions::system::budget::SpaceBudget;
 use crate::storage::test_damage::{FileDamage, files_below};
@@ -33,7 +34,11 @@ impl TestDisk {
     }
 
     fn open(self: &Arc<Self>, path: &Path) -> io::Result<LsmTree> {
-        LsmTree::open(path, SpaceBudget::new(path, self.clone(), RESERVE_BYTES, Arc::default()))
+        LsmTree::open(
+            path,
+            SpaceBudget::new(path, self.clone(), RESERVE_BYTES, Arc::default()),
+            CACHE_BYTES.get(),
+        )
     }
 
     fn leave_free(&self, path: &Path, bytes: u64) {
@@ -432,7 +437,9 @@ struct SpaceSample {
 fn sample_compaction(path: &Path, disk: &Arc<TestDisk>, removed_bytes: u64) -> (LsmTree, Vec<SpaceSample>) {
     let (pauses, paused) = mpsc::channel();
     let probe = Arc::new(PausingDisk { disk: disk.clone(), pauses });
-    let tree = LsmTree::open(path, SpaceBudget::new(path, probe, RESERVE_BYTES, Arc::default())).unwrap();
+    let tree =
+        LsmTree::open(path, SpaceBudget::new(path, probe, RESERVE_BYTES, Arc::default()), CACHE_BYTES.get())
+            .unwrap();
     tree.release_versions().unwrap();
     let sample = || SpaceSample {
         on_disk: disk.measure(path).unwrap().free_bytes,
