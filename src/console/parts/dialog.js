@@ -21,7 +21,7 @@ function scopeLine(folders) {
 /** Shows a dialog. `build` makes its content and gets the function that closes it. */
 export function openDialog(title, build, { wide = false, folders = [pageFolder()] } = {}) {
   // A second click came before the first one had its dialog.
-  const present = [...open].find((each) => each.querySelector('h2').textContent === title);
+  const present = [...open].find((each) => each.open && each.querySelector('h2').textContent === title);
   if (present) return present;
   const id = freshId();
   const dialog = make(`dialog.card${wide ? '.wide' : ''}`, { 'aria-labelledby': id });
