@@ -119,8 +119,12 @@ impl ReloadingConfig {
         let system_roots = trusts_system.then(system_roots::current);
         let trusted = keys.ca.as_deref().map(certificates).unwrap_or_default();
         let roots = system_roots.clone().unwrap_or_else(|| Arc::new(RootCertStore::empty()));
-        let builder = rookery_tls::client_trusting(roots, trusted.clone())
-            .map_err(|error| InvalidKey::new("tls.ca", error))?;
+        let builder = rookery_tls::client_trusting(
+            rookery_tls::client(rustls::DEFAULT_VERSIONS),
+            roots,
+            trusted.clone(),
+        )
+        .map_err(|error| InvalidKey::new("tls.ca", error))?;
         let config = with_client_certificate(builder, keys, secrets)?;
         Ok(Arc::new(Mutex::new(Self { config, system_roots, trusted })))
     }
@@ -131,8 +135,12 @@ impl ReloadingConfig {
             && !Arc::ptr_eq(roots, &system_roots::current())
         {
             *roots = system_roots::current();
-            let builder = rookery_tls::client_trusting(Arc::clone(roots), self.trusted.clone())
-                .expect("the same certificates were accepted before");
+            let builder = rookery_tls::client_trusting(
+                rookery_tls::client(rustls::DEFAULT_VERSIONS),
+                Arc::clone(roots),
+                self.trusted.clone(),
+            )
+            .expect("the same certificates were accepted before");
             self.config = Arc::new(
                 builder.with_client_cert_resolver(Arc::clone(&self.config.client_auth_cert_resolver)),
             );

@@ -29,9 +29,9 @@ pub fn client(versions: &[&'static SupportedProtocolVersion]) -> ConfigBuilder<C
         .expect("the provider has cipher suites for every TLS version")
 }
 
-/// Starts a client configuration that offers X25519 first. The provider's first group is P-384, which is much slower
-/// for both sides. Peers keep that order, because [`peer_server`] accepts no other group.
-fn client_of_any_server() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+/// Starts a configuration for the API's clients, which offers X25519 first. The provider's first group is P-384, which
+/// is much slower. Other servers may insist on that one, at the cost of a round trip.
+pub fn api_client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     let mut provider = CryptoProvider::clone(provider());
     provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
     ClientConfig::builder_with_provider(Arc::new(provider))

@@ -12,12 +12,13 @@ use rustls::{
     SignatureScheme,
 };
 
-/// Starts a client configuration that trusts the CAs in `roots` and in `trusted`, and any server that presents one of
+/// Continues a client configuration that trusts the CAs in `roots` and in `trusted`, and any server that presents one of
 /// `trusted` itself. Such a pinned certificate may have any name, validity period, version and extensions.
 ///
 /// # Errors
 /// When one of `trusted` cannot be parsed.
 pub fn client_trusting(
+    builder: ConfigBuilder<ClientConfig, rustls::WantsVerifier>,
     mut roots: Arc<RootCertStore>,
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
@@ -26,7 +27,7 @@ pub fn client_trusting(
     }
     let algorithms = crate::provider().signature_verification_algorithms;
     let verifier = Arc::new(PinningVerifier { roots, pinned: trusted, algorithms });
-    Ok(crate::client_of_any_server().dangerous().with_custom_certificate_verifier(verifier))
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier))
 }
 
 #[derive(Debug)]
@@ -134,7 +135,8 @@ mod tests {
                 .with_no_client_auth()
                 .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
             let client =
-                client_trusting(Arc::new(RootCertStore::empty()), chain.clone())?.with_no_client_auth();
+                client_trusting(crate::api_client(), Arc::new(RootCertStore::empty()), chain.clone())?
+                    .with_no_client_auth();
             let mut server = Connection::from(ServerConnection::new(Arc::new(server))?);
             let mut client =
                 Connection::from(ClientConnection::new(Arc::new(client), "other".try_into().unwrap())?);

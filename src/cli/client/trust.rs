@@ -90,12 +90,11 @@ impl ServerTrust {
         if self.system_roots.is_empty() && trusted.is_empty() {
             return Err(CliError::NoAuthority);
         }
-        rookery_tls::client_trusting(Arc::clone(&self.system_roots), trusted).map_err(|error| {
-            match &self.files.ca_file {
+        rookery_tls::client_trusting(rookery_tls::api_client(), Arc::clone(&self.system_roots), trusted)
+            .map_err(|error| match &self.files.ca_file {
                 Some(path) => CliError::NotDone(format!("{}: {error}", path.display())),
                 None => CliError::NotDone(error.to_string()),
-            }
-        })
+            })
     }
 
     /// When a pinned certificate was last written.
