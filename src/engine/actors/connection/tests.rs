@@ -459,10 +459,11 @@ async fn a_client_that_acknowledges_blindly_and_never_reads_is_closed() {
     let mut subscriber = world.subscriber("a", QoS::AtLeastOnce).await;
     let mut publisher = world.client(None).await;
     let message = publish("a", &[7; 4000], QoS::AtLeastOnce);
-    for packet_identifier in 1..=100_u8 {
+    // The hard limit includes the largest socket buffer, 4 MiB.
+    for [high, low] in (1..=1200_u16).map(u16::to_be_bytes) {
         publisher.write_all(&message).await.expect("the server reads");
         assert_eq!(read(&mut publisher, 4).await, [0x40, 2, 0, 1], "PUBACK");
-        if subscriber.write_all(&[0x40, 2, 0, packet_identifier]).await.is_err() {
+        if subscriber.write_all(&[0x40, 2, high, low]).await.is_err() {
             break;
         }
     }

@@ -162,8 +162,10 @@ async fn a_leader_is_elected_although_all_disks_are_slow() {
     world.nodes.values_mut().for_each(|node| node.impairments.sync_delay = Duration::from_secs(2));
     longest_wait(&mut world, &[NODES], Duration::from_secs(15)).await;
     world.crash(1);
-    let wait = longest_wait(&mut world, &all_except(1), Duration::from_secs(70)).await;
-    assert!(wait < Duration::from_secs(60), "waited {wait:?}; {:?}", world.elections);
+    let wait = longest_wait(&mut world, &all_except(1), Duration::from_secs(90)).await;
+    // A split vote needs a second election, after a backoff of many fsyncs.
+    let wait_max = Duration::from_secs(if world.elections.len() > 1 { 80 } else { 60 });
+    assert!(wait < wait_max, "waited {wait:?}; {:?}", world.elections);
     assert!(world.elections.len() <= 2, "{:?}", world.elections);
 }
 
