@@ -170,7 +170,7 @@ fn revocations_read_back_and_so_does_every_state_on_the_way() {
         wire::write_snapshot(state, 11, &mut bytes).unwrap();
         assert_eq!(wire::read_snapshot(&mut &bytes[..], 11).unwrap().0, *state, "after entry {index}");
     };
-    for upload in [first, releasing, delta, postponing].into_iter().chain(decisions) {
+    for upload in [first, releasing, delta].into_iter().chain(decisions) {
         for change in state.plan_revocations(&upload, 0).unwrap().changes {
             apply(&mut state, Command::ChangeRevocations(change));
         }
@@ -180,5 +180,9 @@ fn revocations_read_back_and_so_does_every_state_on_the_way() {
         applicant.serial_number = Some(SerialNumber::new(&[0xff; 30]));
     }
     apply(&mut state, admit);
+    // After the admission, which its deadline would prevent.
+    for change in state.plan_revocations(&postponing, 0).unwrap().changes {
+        apply(&mut state, Command::ChangeRevocations(change));
+    }
     apply(&mut state, Command::ChangeRevocations(RevocationChange::Clear([2; 32])));
 }
