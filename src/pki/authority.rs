@@ -170,7 +170,7 @@ fn random_serial_number() -> SerialNumber {
 
 fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
     let issue_error = |error| ServerPkiError::Issue { path: paths.authority_certificate.clone(), error };
-    let key = KeyPair::generate().map_err(issue_error)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(issue_error)?;
     // A short key digest distinguishes the CAs of several installations in a trust store.
     let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
     let mark = hex::encode(&digest.as_ref()[..4]);

@@ -109,7 +109,8 @@ mod tests {
     /// An expired CA in the file failed `status --strict`, although no client used that CA.
     #[test]
     fn only_the_issuers_of_the_leaf_are_required() {
-        let [root_key, ca_key, other_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+        let [root_key, ca_key, other_key] =
+            [(); 3].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let (root, ca) =
             (Issuer::new(params("root", 2090), &root_key), Issuer::new(params("ca", 2050), &ca_key));
         let by_root =

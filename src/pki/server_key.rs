@@ -53,8 +53,8 @@ impl ServerKey {
             }
             Err(_missing) => {}
         }
-        let key =
-            KeyPair::generate().map_err(|error| ServerPkiError::Issue { path: path.to_owned(), error })?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|error| ServerPkiError::Issue { path: path.to_owned(), error })?;
         files::write(path, Zeroizing::new(key.serialize_pem()).as_bytes(), files::SECRET)?;
         Self::read(path)
     }

@@ -30,7 +30,8 @@ pub(crate) struct ClusterAuthority {
 impl ClusterAuthority {
     /// Generates the CA of a new cluster.
     pub(crate) fn generate(cluster_id: &str) -> Result<ClusterAuthority, PeerPkiError> {
-        let key = KeyPair::generate().map_err(failed("generate the cluster's CA key"))?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(failed("generate the cluster's CA key"))?;
         let mut params = params(&format!("rookery cluster {cluster_id}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -116,7 +117,10 @@ pub(crate) struct NodeKey {
 
 impl NodeKey {
     pub(crate) fn generate() -> Result<NodeKey, PeerPkiError> {
-        Ok(NodeKey { key: KeyPair::generate().map_err(failed("generate the node's key"))? })
+        Ok(NodeKey {
+            key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(failed("generate the node's key"))?,
+        })
     }
 
     /// A certificate signing request for this key (PKCS #10, DER).
@@ -171,7 +175,8 @@ mod tests {
         let mut asked = CertificateParams::default();
         asked.subject_alt_names = vec![SanType::URI("rookery://c1/node/1".to_owned().try_into().unwrap())];
         asked.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let request = asked.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+        let request =
+            asked.serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         let identity = PeerIdentity { cluster_id: "c1".to_owned(), node_id: 2 };
         let pem = authority.certify(request.der(), &identity).unwrap();
         let certificate = certificate_from_pem(&pem, "it").unwrap();

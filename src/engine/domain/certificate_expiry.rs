@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_validity_is_found_before_across_and_after_the_usual_prefix() {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         for length in 120..200 {
             let mut params = rcgen::CertificateParams::default();
             params.distinguished_name.push(rcgen::DnType::CommonName, "a".repeat(length));

@@ -191,14 +191,20 @@ mod tests {
     }
 
     fn self_signed(name: &str) -> String {
-        named(name).self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
+        named(name)
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .pem()
     }
 
     /// A source of P-256 certificates with different keys.
     fn authority(name: &str) -> impl Fn(usize) -> String + use<> {
-        let issuer = Issuer::new(named(name), KeyPair::generate().unwrap());
+        let issuer = Issuer::new(named(name), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         move |number| {
-            named(&format!("meter-{number}")).signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap().pem()
+            named(&format!("meter-{number}"))
+                .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &issuer)
+                .unwrap()
+                .pem()
         }
     }
 

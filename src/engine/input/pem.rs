@@ -208,7 +208,7 @@ mod tests {
 
     /// A private key: as PEM, and the lines of Base64 in it.
     fn key() -> (String, String) {
-        let pem = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let pem = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
         let lines = pem.lines().filter(|line| !line.starts_with('-')).collect::<Vec<_>>().join("\n");
         (pem, lines)
     }

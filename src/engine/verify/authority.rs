@@ -141,13 +141,19 @@ mod tests {
 
     fn factory() -> CertifiedIssuer<'static, KeyPair> {
         let parameters = named("factory", IsCa::Ca(BasicConstraints::Unconstrained));
-        CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap()
+        CertifiedIssuer::self_signed(
+            parameters,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        )
+        .unwrap()
     }
 
     #[test]
     fn the_name_of_an_issuer_finds_it_and_only_its_key_proves_it() {
         let (real, forged) = (factory(), factory());
-        let device = named("pump-1", IsCa::NoCa).signed_by(&KeyPair::generate().unwrap(), &real).unwrap();
+        let device = named("pump-1", IsCa::NoCa)
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &real)
+            .unwrap();
         let facts = CertificateFacts::of_der(device.der()).unwrap();
         assert_eq!((facts.common_name.as_deref(), &*facts.issuer), (Some("pump-1"), "CN=factory"));
         assert_eq!(digests(&forged.pem()).unwrap().0, facts.issuer_digest);

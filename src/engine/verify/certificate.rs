@@ -132,8 +132,10 @@ mod tests {
     use super::*;
 
     fn certificate() -> (String, Vec<u8>) {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        (made.cert.pem(), made.cert.der().to_vec())
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let made =
+            rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
+        (made.pem(), made.der().to_vec())
     }
 
     #[test]
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn a_key_before_the_certificate_is_skipped() {
         let (pem, der) = certificate();
-        let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
         assert_eq!(parse_pem(&format!("{key}{pem}")).unwrap().0.der, der);
     }
 

@@ -106,11 +106,15 @@ mod tests {
     }
 
     fn root(name: &str) -> Signer {
-        CertifiedIssuer::self_signed(ca(name), KeyPair::generate().unwrap()).unwrap()
+        CertifiedIssuer::self_signed(ca(name), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
     }
 
     fn leaf(name: &str, issuer: &Signer) -> String {
-        named(name, IsCa::NoCa).signed_by(&KeyPair::generate().unwrap(), issuer).unwrap().pem()
+        named(name, IsCa::NoCa)
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), issuer)
+            .unwrap()
+            .pem()
     }
 
     fn chosen(text: &str) -> Vec<u8> {
@@ -121,7 +125,12 @@ mod tests {
     #[test]
     fn every_order_yields_the_leaf_and_a_text_that_starts_with_it() {
         let top = root("root");
-        let line = CertifiedIssuer::signed_by(ca("line"), KeyPair::generate().unwrap(), &top).unwrap();
+        let line = CertifiedIssuer::signed_by(
+            ca("line"),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            &top,
+        )
+        .unwrap();
         let parts = [leaf("pump", &line), line.pem(), top.pem()];
         for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
             let text: String = order.into_iter().map(|position: usize| parts[position].as_str()).collect();

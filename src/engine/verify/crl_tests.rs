@@ -29,7 +29,8 @@ fn named(name: &str) -> CertificateParams {
 fn ca(name: &str) -> Ca {
     let mut parameters = named(name);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap()
+    CertifiedIssuer::self_signed(parameters, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+        .unwrap()
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -185,7 +186,11 @@ fn key_identifiers_decide_only_if_the_signature_cannot_be_verified() {
     for (has_identifier, expected) in [(true, [Some(true), Some(false)]), (false, [None, None])] {
         let mut parameters = named("pump");
         parameters.use_authority_key_identifier_extension = has_identifier;
-        let mut bytes = parameters.signed_by(&KeyPair::generate().unwrap(), &own).unwrap().der().to_vec();
+        let mut bytes = parameters
+            .signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &own)
+            .unwrap()
+            .der()
+            .to_vec();
         let issuers = |bytes: &[u8]| {
             [&own, &namesake].map(|ca| PresentedCertificate::of_der(bytes).unwrap().is_issued_by(&ca.pem()))
         };

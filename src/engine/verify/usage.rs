@@ -117,7 +117,12 @@ mod tests {
         extension.set_criticality(true);
         let mut parameters = CertificateParams::default();
         parameters.custom_extensions.push(extension);
-        check_client_usage(parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
+        check_client_usage(
+            parameters
+                .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap()
+                .der(),
+        )
     }
 
     /// A strict CA rejected these certificates, although Mosquitto had accepted them.
@@ -141,7 +146,9 @@ mod tests {
         for oid in [&[2, 5, 29, 15][..], &[2, 5, 29, 37], &[2, 16, 840, 1, 113_730, 1, 1]] {
             let mut parameters = CertificateParams::default();
             parameters.custom_extensions.push(CustomExtension::from_oid_content(oid, vec![5, 0]));
-            let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let certificate = parameters
+                .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap();
             assert_eq!(check_client_usage(certificate.der()), Err(UsageFault::Malformed), "{oid:?}");
         }
     }

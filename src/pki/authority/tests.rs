@@ -31,6 +31,17 @@ fn first_start_makes_a_ca_and_a_server_certificate_and_restarts_keep_them() {
     assert_eq!(first.key().cert, again.key().cert);
 }
 
+/// A release of the library changed its default to P-384, which some devices lack, and which slows every handshake.
+#[test]
+fn generated_keys_use_p256() {
+    let directory = tempfile::tempdir().unwrap();
+    open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
+    for file in ["ca.key", "server.key"] {
+        let key = KeyPair::from_pem(&fs::read_to_string(directory.path().join(file)).unwrap()).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256, "{file}");
+    }
+}
+
 #[test]
 fn the_server_certificate_is_renewed_near_its_end_and_the_ca_stays() {
     let directory = tempfile::tempdir().unwrap();
@@ -65,7 +76,7 @@ fn make_old_authority(directory: &Path, name: &str, from_year: i32) -> Vec<u8> {
     let mut params = authority_params(name);
     params.not_before = rcgen::date_time_ymd(from_year, 1, 1);
     params.not_after = rcgen::date_time_ymd(from_year + 20, 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let pem = params.self_signed(&key).unwrap().pem().into_bytes();
     fs::write(directory.join("ca.pem"), &pem).unwrap();
     fs::write(directory.join("ca.key"), key.serialize_pem()).unwrap();
@@ -163,7 +174,7 @@ fn every_ca_key_that_lost_its_certificates_is_kept() {
 fn a_damaged_server_pair_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
-    let other = KeyPair::generate().unwrap().serialize_pem();
+    let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
     fs::write(directory.path().join("server.key"), other).unwrap();
     open_or_create(directory.path(), &names(&[]), at(0)).unwrap();
     super::super::load(&directory.path().join("server.pem"), &directory.path().join("server.key")).unwrap();
@@ -227,7 +238,7 @@ fn a_certificate_of_an_earlier_release_stays_until_it_is_renewed() {
     let paths = Paths::new(directory.path());
     create_authority(&paths).unwrap();
     let authority = own_certificate(&paths).unwrap();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::new(names(&["192.0.2.77"]).0).unwrap();
     set_server_validity(&mut params, at(0));
     let old = params.signed_by(&key, &load_issuer(&paths, &authority).unwrap()).unwrap();

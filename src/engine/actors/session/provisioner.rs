@@ -373,7 +373,8 @@ mod tests {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(DnType::CommonName, "TX-100");
         parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 5]), serial_number);
-        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate =
+            parameters.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         CertificateFacts::of_pem(&certificate.pem()).unwrap()
     }
 

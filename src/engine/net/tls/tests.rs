@@ -31,13 +31,13 @@ fn chain(
     directory: &Path,
     extensions: Vec<rcgen::CustomExtension>,
 ) -> (Arc<CertifiedKey>, CertificateDer<'static>) {
-    let authority_key = rcgen::KeyPair::generate().unwrap();
+    let authority_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
     let authority = params.self_signed(&authority_key).unwrap();
     std::fs::write(directory.join("server-ca.pem"), authority.pem()).unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut leaf = rcgen::CertificateParams::new(["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
     leaf.custom_extensions = extensions;
     let leaf = leaf.signed_by(&key, &rcgen::Issuer::new(params, authority_key)).unwrap();
@@ -160,7 +160,7 @@ fn valid_in(directory: &Path, name: &str, from_year: i32, to_year: i32) {
     let mut params = rcgen::CertificateParams::default();
     params.not_before = rcgen::date_time_ymd(from_year, 1, 1);
     params.not_after = rcgen::date_time_ymd(to_year, 1, 1);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = params.self_signed(&key).unwrap();
     std::fs::write(directory.join(format!("{name}.pem")), certificate.pem()).unwrap();
     std::fs::write(directory.join(format!("{name}.key")), key.serialize_pem()).unwrap();

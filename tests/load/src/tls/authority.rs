@@ -43,7 +43,7 @@ pub struct Authority {
 impl Authority {
     /// Makes a new authority and a server certificate in `directory`.
     pub fn create(directory: &Path) -> anyhow::Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut parameters = named("load test authority")?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let own = parameters.self_signed(&key)?;
@@ -53,7 +53,7 @@ impl Authority {
             server_certificate: directory.join("server.pem"),
             server_key: directory.join("server.key"),
         };
-        let server_key = KeyPair::generate()?;
+        let server_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let server = authority.sign(&CertificateParams::new(names)?, &server_key)?;
         fs::write(&authority.certificate, own.pem())?;
@@ -76,7 +76,11 @@ impl Authority {
         let identity = |index: u32| {
             let mut parameters = named(&format!("device {index}"))?;
             parameters.serial_number = Some(SerialNumber::from(u64::from(index) + 1));
-            let own = if shared.is_none() { Some(KeyPair::generate()?) } else { None };
+            let own = if shared.is_none() {
+                Some(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+            } else {
+                None
+            };
             let key = shared.as_ref().or(own.as_ref()).context("one of the two is there")?;
             let certificate = self.sign(&parameters, key)?.pem();
             Ok(Identity { certificate, key: key.serialize_pem() })

@@ -29,7 +29,8 @@ fn issue(lifetime_s: i64, remaining_s: i64) -> NewCertificate {
     let date = |seconds: i64| OffsetDateTime::from_unix_timestamp(NOW_S + seconds).unwrap();
     let mut params = CertificateParams::default();
     (params.not_before, params.not_after) = (date(remaining_s - lifetime_s), date(remaining_s));
-    let text = params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+    let text =
+        params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem();
     let digest: [u8; 32] = Sha256::digest(text.as_bytes()).into();
     let fingerprint = Fingerprint::from_sha1(digest.first_chunk::<20>().unwrap());
     NewCertificate { digest, fingerprint, certificate_data: text.into() }
