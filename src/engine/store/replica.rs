@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -13,10 +14,13 @@ use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
 use super::waits::Waits;
 use super::wire::{self, SnapshotError};
+use crate::clock;
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};
 
 /// A catalog up to this [`Catalog::record_weight`], about 50 MB, stays readable while a snapshot replaces it.
 const KEPT_WHILE_RESTORING_MAX: Threshold<u64> = Threshold::new(100_000, 1_000);
+/// A writer that locks the catalog again at once would starve its readers, so it hands the lock over this often.
+const HANDOVER_INTERVAL: Duration = Duration::from_micros(500);
 
 /// Receives the events that applied commands produce.
 ///
@@ -42,6 +46,8 @@ pub struct CatalogReplica {
     catalog: RwLock<Catalog>,
     /// Held while the commands of an entry are applied. Taken before the catalog.
     applying: Mutex<()>,
+    /// When waiting readers were last given the catalog.
+    handed_over_at: Mutex<Instant>,
     observer: Arc<dyn ApplyObserver>,
     formats: Formats,
     /// The Raft term of the entry that is being applied.
@@ -56,6 +62,7 @@ impl CatalogReplica {
         Self {
             catalog: RwLock::new(Catalog::new()),
             applying: Mutex::new(()),
+            handed_over_at: Mutex::new(clock::monotonic()),
             observer,
             formats,
             term: AtomicU64::new(0),
@@ -81,8 +88,16 @@ impl CatalogReplica {
             self.observer.applied(&catalog, catalog.applied_index(), event);
         }
         let over = self.waits.applied(&catalog, events);
-        drop(catalog);
+        self.release(catalog);
         over.into_iter().for_each(|done| done());
+    }
+
+    fn release(&self, catalog: RwLockWriteGuard<'_, Catalog>) {
+        let (now, mut handed_over_at) = (clock::monotonic(), self.handed_over_at.lock());
+        if now - *handed_over_at >= HANDOVER_INTERVAL {
+            *handed_over_at = now;
+            RwLockWriteGuard::unlock_fair(catalog);
+        }
     }
 
     /// Ends a log entry. `previous` is the catalog's index before the entry.
