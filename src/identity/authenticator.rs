@@ -166,7 +166,7 @@ impl AuthenticatorClient {
         let mut headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         for (name, value) in plain.chain(secret) {
-            let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+            let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             let (name, value) =
                 header.ok_or_else(|| ProviderError::new(format!("the header {name} is invalid")))?;
             headers.insert(name, value);

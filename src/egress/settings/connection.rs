@@ -139,7 +139,7 @@ pub fn check_headers(headers: &BTreeMap<String, Json>) -> Result<(), InvalidKey>
             .map_err(|_invalid| InvalidKey::new(&key, "is not a valid header name"))?;
         require(!OWN_HEADERS.contains(&name.as_str()), &key, "is written by the node")?;
         require(
-            value.as_str().is_none_or(|text| HeaderValue::try_from(text).is_ok()),
+            value.as_str().is_none_or(|text| HeaderValue::from_bytes(text.as_bytes()).is_ok()),
             &key,
             "must be one line",
         )

@@ -158,8 +158,9 @@ fn check_secrets(endpoint: &IdentityEndpoint, secrets: &Secrets) -> Result<(), I
         TargetTls::new(&TlsKeys::from(endpoint), secrets)?;
     }
     let mut headers = secrets.0.iter().filter(|(key, _)| key.starts_with("headers."));
-    headers
-        .try_for_each(|(key, value)| require(HeaderValue::from_str(value).is_ok(), key, "must be one line"))
+    headers.try_for_each(|(key, value)| {
+        require(HeaderValue::from_bytes(value.as_bytes()).is_ok(), key, "must be one line")
+    })
 }
 
 /// Anyone who has seen one token can try secrets offline, so a short secret needs an explicit setting.

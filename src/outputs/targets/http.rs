@@ -47,7 +47,7 @@ pub(super) fn headers(keys: &HttpKeys, secrets: &Secrets) -> Result<HeaderMap, I
     let header = |(name, value): (&String, &serde_json::Value)| {
         let key = format!("headers.{name}");
         let text = secrets.get(&key).or(value.as_str()).unwrap_or_default();
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(text).ok());
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(text.as_bytes()).ok());
         header.ok_or_else(|| InvalidKey::new(key, "must be one line"))
     };
     keys.headers.iter().map(header).collect()
@@ -76,7 +76,9 @@ fn signature(key: &hmac::Key, id: &str, seconds: u64, body: &[u8]) -> String {
 }
 
 fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
-    headers.extend(HeaderValue::try_from(value).ok().map(|value| (HeaderName::from_static(name), value)));
+    headers.extend(
+        HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (HeaderName::from_static(name), value)),
+    );
 }
 
 impl HttpTarget {
@@ -213,6 +215,14 @@ impl OutputTarget for HttpTarget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A release of the `http` crate began to reject such text, which stored outputs may have.
+    #[test]
+    fn a_header_value_may_have_any_letters() {
+        let mut headers = HeaderMap::new();
+        insert(&mut headers, "content-type", "text/plain; site=Köln");
+        assert_eq!(headers[CONTENT_TYPE].as_bytes(), "text/plain; site=Köln".as_bytes());
+    }
 
     #[test]
     fn the_example_of_standard_webhooks_has_its_signature() {
