@@ -69,7 +69,9 @@ def only_the_named_node_is_marked(stage):
 def written_by_the_previous_release(stage):
     previous = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
     nodes = n1, n2, n3 = installed(stage, previous)
+    stage.environment["ROOKERY_DATA_DIR"] = str(n1.data)
     check_leave(stage, nodes)
+    del stage.environment["ROOKERY_DATA_DIR"]
     until_whole(nodes)
     current, stage.program = stage.program, previous
     n2.run("node", "leave", "--data-dir", n2.data)
