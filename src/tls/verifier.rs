@@ -12,7 +12,7 @@ use rustls::{
     SignatureScheme,
 };
 
-/// Continues a client configuration that trusts the CAs in `roots` and in `trusted`, and any server that presents one of
+/// Makes a client configuration trust the CAs in `roots` and in `trusted`, and any server that presents one of
 /// `trusted` itself. Such a pinned certificate may have any name, validity period, version and extensions.
 ///
 /// # Errors
