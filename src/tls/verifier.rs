@@ -148,7 +148,7 @@ mod tests {
         };
         for version in rustls::ALL_VERSIONS {
             assert_eq!(handshake(*version, &own.signing_key), Ok(true));
-            let other_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+            let other_key = rcgen::KeyPair::generate_for(own.signing_key.algorithm()).unwrap();
             assert_eq!(handshake(*version, &other_key), Err(CertificateError::BadSignature.into()));
         }
     }
