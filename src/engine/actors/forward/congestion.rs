@@ -16,7 +16,7 @@ use crate::clock;
 
 /// A node repeats its report this often while it has congested tenants.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// A report that is not repeated ends after this long, so a lost one pauses nobody for good.
+/// A report that is not repeated ends after this long, so a lost report cannot pause publishers forever.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The congested tenants of this node and of its peers.
