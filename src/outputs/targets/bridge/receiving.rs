@@ -42,7 +42,8 @@ impl LocalSide {
     fn wanted(&self, keys: &MqttKeys, packet: &PublishRef<'_>) -> Option<QueuedMessage> {
         let name = keys.local_topic(packet.topic)?;
         let properties = packet.properties.to_vec();
-        let properties = response_topic::inbound(keys, &self.output.space, &self.output.intake, &properties);
+        let properties =
+            response_topic::inbound(keys, &self.output.space, &self.output.intake, &name, &properties);
         let trail = BridgeTrail::of(Properties::from_checked(&properties), packet.payload);
         (!trail.has_passed(&self.via)).then(|| {
             let (name, payload) = (Bytes::from(name), Bytes::copy_from_slice(packet.payload));

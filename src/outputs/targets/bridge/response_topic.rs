@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use rookery_engine::domain::address::{DEVICES, REGISTRIES};
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::output::Intake;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::mqtt::properties::{Properties, Property};
@@ -16,35 +17,41 @@ pub(super) fn remote_topic(keys: &MqttKeys, local: &str) -> String {
 }
 
 /// The properties of a message from `device` to the remote broker. Its Response Topic is translated only if the bridge
-/// would receive the reply.
+/// would receive the reply, and it is not already the remote name of a received topic.
 pub(super) fn outbound<'a>(keys: &MqttKeys, device: &str, properties: &'a [u8]) -> Cow<'a, [u8]> {
     translated(properties, |local| {
+        if keys.local_topic(local).is_some() {
+            return None;
+        }
         let own = local.strip_prefix("$me/device/").map(|rest| format!("{DEVICES}/{device}/{rest}"));
         Some(remote_topic(keys, own.as_deref().unwrap_or(local))).filter(|it| keys.local_topic(it).is_some())
     })
 }
 
 /// The properties of a message from the remote broker. A Response Topic below the prefix gets its local name, with a
-/// `$` if the bridge sends that built-in topic.
+/// `$` if the bridge sends that built-in topic. If it also sends the name without `$`, the reply is on a built-in topic
+/// only if the request is.
 pub(super) fn inbound<'a>(
     keys: &MqttKeys,
     space: &SpaceId,
     sent: &Intake,
+    request_topic: &str,
     properties: &'a [u8],
 ) -> Cow<'a, [u8]> {
     translated(properties, |remote| {
         let name = remote.strip_prefix(&keys.prefix).filter(|name| !name.is_empty())?;
         let built_in = format!("${name}");
-        let has_family = [DEVICES, REGISTRIES].contains(&built_in.split('/').next().unwrap_or_default());
-        let is_sent = match sent {
-            Intake::Topics(filters) => filters.iter().any(|it| it == "#" || topic::matches(it, &built_in)),
+        let mut levels = built_in.split('/');
+        let is_built_in = matches!(space, SpaceId::Registry(_))
+            && [DEVICES, REGISTRIES].contains(&levels.next().unwrap_or_default())
+            && levels.nth(1).and_then(Kind::parse).is_some();
+        let is_sent = |local: &str| match sent {
+            Intake::Topics(filters) => filters.iter().any(|it| it == "#" || topic::matches(it, local)),
             Intake::Everything | Intake::Stream(_) => true,
         };
-        Some(if matches!(space, SpaceId::Registry(_)) && has_family && is_sent {
-            built_in
-        } else {
-            name.to_owned()
-        })
+        let has_dollar =
+            is_built_in && is_sent(&built_in) && (request_topic.starts_with('$') || !is_sent(name));
+        Some(if has_dollar { built_in } else { name.to_owned() })
     })
 }
 
@@ -106,7 +113,29 @@ mod tests {
             ("$devices/d/events/pressure", "$devices/d/events/pressure"),
             ("site/", "site/"),
         ] {
-            assert_eq!(inbound(&keys, &space, &sent, &request(remote)), request(local), "{remote}");
+            assert_eq!(inbound(&keys, &space, &sent, "ask", &request(remote)), request(local), "{remote}");
+        }
+    }
+
+    /// With `#`, a remote name got a second prefix and a custom topic got a `$`, so replies were lost.
+    #[test]
+    fn a_response_topic_that_already_works_is_kept() {
+        let keys = json!({ "url": "mqtt://remote.example", "prefix": "site/", "receive": ["#"] });
+        let keys: MqttKeys = serde_json::from_value(keys).unwrap();
+        for written in ["answers/1", "site/answers/1"] {
+            assert_eq!(outbound(&keys, "d", &request(written)), request("site/answers/1"), "{written}");
+        }
+        let (space, sent) = (SpaceId::Registry(RegistryId::new("r")), Intake::Topics(vec!["#".into()]));
+        for (asked, remote, local) in [
+            ("devices/d/ask", "site/devices/d/events", "devices/d/events"),
+            ("$devices/d/commands", "site/devices/d/events", "$devices/d/events"),
+            ("$devices/d/commands", "site/devices/d/reply", "devices/d/reply"),
+        ] {
+            assert_eq!(
+                inbound(&keys, &space, &sent, asked, &request(remote)),
+                request(local),
+                "{asked} {remote}"
+            );
         }
     }
 }
