@@ -17,6 +17,7 @@ use tokio::task::unconstrained;
 
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::close::CloseReason;
+use crate::actors::shard::deferred_lists::DeferredLists;
 use crate::actors::shard::{self, ShardState};
 use crate::domain::catalog::Moment;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};
@@ -103,6 +104,7 @@ impl ConnectionActor {
         self.link.with_tap(|tap| tap.skip_packets(bytes));
         // Later messages must not overtake one that cannot be accepted now, and that the client may resend.
         let mut has_gap = !has_left;
+        let mut lists = DeferredLists::new(self.environment.catalog.memory().limit_bytes());
         for (packet, frame) in frames(bytes, limits) {
             while arrivals.next_if(|(end, _)| *end <= offset).is_some() {}
             self.set_arrival(arrivals.peek().map(|(_, arrival)| *arrival));
@@ -114,7 +116,12 @@ impl ConnectionActor {
             if let Phase::Live(session) = &mut self.phase {
                 session.logged.begin_sending_last(shard, session.space.tenant());
             }
-            match self.handle_packet(shard, packet, &frame, context) {
+            let ends = shard.sends_unpaid().then(|| shard.unsent_ends());
+            let flow = self.handle_packet(shard, packet, &frame, context);
+            if let Some(ends) = ends {
+                lists.merge(shard, &ends);
+            }
+            match flow {
                 Flow::Close(reason) => return Some(reason),
                 Flow::Later(_) | Flow::Unnumbered => has_gap |= may_be_resent,
                 // Subscriptions need a commit, and the session may already have ended.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::inbox::{Control, ShardBatch};
+use super::deferred_lists::DeferredLists;
+use super::inbox::{Control, Delivery, ShardBatch};
 use super::memory_tests::{SmallNode, TestClient};
 use super::pause::PauseReason;
 use crate::actors::address::slot::LocalSlot;
@@ -126,4 +127,24 @@ async fn only_a_connection_that_is_owed_messages_waits_for_the_arrears() {
     node.measure(10).await;
     while node.turn() {}
     assert_eq!((asking[0].1.is_paused(), node.sent_messages()), (false, 100));
+}
+
+/// A takeover during a burst to many topics kept one list of subscribers for each, far beyond the memory limit.
+#[tokio::test]
+async fn the_messages_of_a_closing_connection_share_their_lists_within_a_limit() {
+    let mut node = SmallNode::new();
+    let slots: Vec<LocalSlot> = node.clients(100).iter().map(|(target, _)| *target).collect();
+    // An eighth of this holds one list.
+    let mut lists = DeferredLists::new(8000);
+    node.shard.send_unpaid();
+    for subscribers in [100, 100, 99, 100, 1] {
+        let ends = node.shard.unsent_ends();
+        node.shard.transfer_plain(0, &[0x30; 10], &None, &Arc::from(&slots[..subscribers]));
+        lists.merge(&mut node.shard, &ends);
+    }
+    let Delivery::Plain { targets, .. } = &node.shard.outgoing[0][0].deliveries[0] else { panic!("QoS 0") };
+    assert_eq!(Arc::strong_count(targets), 4, "three messages and the set of known lists");
+    while node.turn() {}
+    let dropped = node.shard.handle().counters.messages_dropped_at_close.get();
+    assert_eq!((node.sent_messages(), dropped), (301, 1));
 }

@@ -11,6 +11,7 @@
 //! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`holding`] delays live messages ([`held`]) for new
 //!   subscriptions, and [`acknowledgement`] tracks QoS 1 and 2.
 //! - [`transfer`] reaches the [`inbox`] of another shard. [`intake`] delivers what arrives, or keeps it as [`arrears`].
+//!   [`deferred_lists`] limits what a closing connection leaves there.
 //! - [`forwarding`] reaches other nodes, and holds back the publishers of [`paused_tenants`].
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
@@ -45,6 +46,7 @@ mod components;
 pub mod counters;
 mod credit;
 mod deadline;
+pub mod deferred_lists;
 pub mod delivery;
 mod fence;
 pub mod flusher;

@@ -32,6 +32,10 @@ impl ShardState {
         self.sender.is_paid = false;
     }
 
+    pub fn sends_unpaid(&self) -> bool {
+        !self.sender.is_paid
+    }
+
     /// Whether the subscribers on `shard` get the next message without an inbox.
     #[inline]
     pub fn is_direct(&self, shard: u16) -> bool {
