@@ -9,9 +9,7 @@ use crate::actors::address::slot::LocalSlot;
 use crate::actors::forward::congestion::{Congestion, CongestionGuard};
 use crate::actors::space::traffic::TenantKey;
 
-/// A tenant is congested once its arrears cost this much, which is a few million deliveries.
-const COST_BYTES_MAX: usize = 1 << 30;
-/// The same, if the tenant has had to wait for credit.
+/// A tenant that has had to wait for memory is congested once its arrears cost this much.
 const WAITING_COST_BYTES_MAX: usize = 4 << 20;
 /// How many of a tenant's latest subscriber lists a new one is compared with.
 const RECENT_LISTS_MAX: usize = 8;
@@ -37,6 +35,7 @@ pub(super) struct TenantArrears {
     pub awaited_bytes: usize,
     /// Credit that is already charged.
     pub granted_bytes: usize,
+    /// Whether the last wait for credit was for memory, and not only for the next measurement.
     pub has_waited: bool,
     /// The indices of all slots that the batches have addressed.
     addressed: HashSet<u32>,
@@ -131,9 +130,9 @@ impl Arrears {
     pub(super) fn update_congestion(&mut self, congestion: &Arc<Congestion>) {
         let bytes_max = self.bytes_max / CONGESTED_FRACTION / self.tenants.len().max(1);
         for (tenant, arrears) in &mut self.tenants {
-            let cost_bytes_max = if arrears.has_waited { WAITING_COST_BYTES_MAX } else { COST_BYTES_MAX };
             let divisor = if arrears.congestion.is_some() { 2 } else { 1 };
-            if arrears.bytes > bytes_max / divisor || arrears.cost_bytes > cost_bytes_max / divisor {
+            let is_costly = arrears.has_waited && arrears.cost_bytes > WAITING_COST_BYTES_MAX / divisor;
+            if is_costly || arrears.bytes > bytes_max / divisor {
                 arrears.congestion.get_or_insert_with(|| congestion.begin(*tenant));
             } else {
                 arrears.congestion = None;

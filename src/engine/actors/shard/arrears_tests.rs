@@ -61,6 +61,18 @@ async fn with_free_memory_tenants_take_turns_and_nobody_pauses() {
     assert!(node.sent_messages() == 20_001 && node.shard.arrears.is_empty());
 }
 
+/// A broadcast with a large fan-out paused the other publishers of its tenant for seconds, although memory was free.
+#[tokio::test]
+async fn with_free_memory_the_cost_of_the_arrears_pauses_nobody() {
+    let mut node = SmallNode::new();
+    let tenant = Tenant::new(&mut node, 1000);
+    node.measure(10).await;
+    node.exhaust_credit();
+    node.shard.handle().push(tenant.batch(1100, 1000));
+    node.turn();
+    assert_eq!((node.shard.arrears.has(tenant.key), congested(&node)), (true, vec![]));
+}
+
 /// Messages from other nodes were copied without credit, until their subscribers were disconnected.
 #[tokio::test]
 async fn without_credit_a_broadcast_waits_and_congests_only_its_tenant() {

@@ -119,7 +119,7 @@ impl ShardState {
                 let is_withheld = self.credit.withheld_since_tick.is_some();
                 let bytes_max = if is_withheld { TICK_GRANT_BYTES } else { GRANT_BYTES };
                 arrears.awaited_bytes = arrears.cost_bytes.clamp(1, bytes_max).max(needed_bytes);
-                arrears.has_waited = true;
+                arrears.has_waited = is_withheld || self.credit.prefetch_bytes_max.is_some();
                 let handle = Arc::clone(&self.shards[usize::from(self.number)]);
                 let resume = move |promise| handle.control(Control::ArrearsCredit(tenant, promise));
                 self.promise_later(tenant, arrears.awaited_bytes, resume);
