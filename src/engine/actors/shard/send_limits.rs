@@ -14,6 +14,8 @@ use crate::domain::shedding::SMALL_BACKLOG_BYTES;
 
 /// The kernel gets this many ticks to take a backlog.
 pub(super) const SPILL_TICKS: u32 = 2;
+/// An outbox of at least this size, as by default, adds the largest socket buffer for every client.
+const LARGE_OUTBOX_BYTES: usize = 8 << 20;
 
 impl Outbox {
     /// What the kernel would buffer for this client. That changes only while data flows.
@@ -44,7 +46,9 @@ impl Outbox {
     /// Whether a QoS 0 message may follow the unwritten bytes and `held_bytes`. The last one may exceed the limit.
     #[cold]
     pub(super) fn takes_plain(&mut self, held_bytes: usize, configured_bytes: usize) -> bool {
-        let bytes_max = configured_bytes.saturating_add(self.socket_bytes());
+        let is_large = configured_bytes >= LARGE_OUTBOX_BYTES;
+        let socket_bytes = if is_large { SOCKET_BUFFER_BYTES } else { self.socket_bytes() };
+        let bytes_max = configured_bytes.saturating_add(socket_bytes);
         self.output.pending_bytes() + held_bytes <= self.capped(bytes_max)
     }
 

@@ -165,6 +165,15 @@ async fn an_outbox_holds_its_limit_plus_what_its_own_socket_would_take() {
     assert_eq!(feed(&mut node, &clients, 5000), [216, 2629, 4323]);
 }
 
+/// A small device lost the end of a 10 MB file, which the default outbox is meant to hold.
+#[tokio::test]
+async fn the_default_outbox_holds_as_much_for_every_socket() {
+    let mut node = SmallNode::new();
+    let (clients, sockets) = connect(&mut node, 1);
+    sockets[0].send_buffer_bytes.set(87_000);
+    assert_eq!(feed(&mut node, &clients, 13_000), [12_583]);
+}
+
 /// While the total was exceeded, even a subscriber without a backlog lost every burst above 64 KiB.
 #[tokio::test]
 async fn the_total_limit_stops_only_the_backlogs_that_exceed_their_sockets() {
