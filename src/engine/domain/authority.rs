@@ -21,7 +21,7 @@ pub const PER_MINUTE_DEFAULT: u32 = 6000;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 /// How long before its expiry a strict CA causes a warning.
-const EXPIRY_WARNING_S: i64 = 30 * 86_400;
+pub(crate) const EXPIRY_WARNING_S: i64 = 30 * 86_400;
 
 /// A trusted CA and its provisioning settings.
 #[derive(Debug, Clone, PartialEq, Eq)]

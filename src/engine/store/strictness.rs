@@ -19,7 +19,7 @@ use super::duty::Background;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::authority::Authority;
+use crate::domain::authority::{Authority, EXPIRY_WARNING_S};
 use crate::domain::catalog::{Catalog, Command, Gate, Owner, PageRequest};
 use crate::domain::credential::Certificate;
 use crate::domain::id::RegistryId;
@@ -119,8 +119,11 @@ fn unless_for_clients(certificate: &Certificate) -> Option<Vec<u8>> {
 impl Candidate {
     fn new(authority: Authority, now_s: i64) -> Self {
         let own = CertificateFacts::of_pem(&authority.certificate.certificate_data.text());
-        let is_valid = own.is_some_and(|own| own.is_valid_at(now_s));
-        Self { authority, obstacle: (!is_valid).then(|| "the CA has expired or is not yet valid".to_owned()) }
+        // A strict CA stops at its expiry, so the operator must get the whole warning period to replace it.
+        let stays_valid =
+            own.is_some_and(|own| own.is_valid_at(now_s) && own.is_valid_at(now_s + EXPIRY_WARNING_S));
+        let reason = "the CA has expired, expires soon or is not yet valid";
+        Self { authority, obstacle: (!stays_valid).then(|| reason.to_owned()) }
     }
 
     /// Takes note of a device's certificate that is not for clients, if this CA has signed it.

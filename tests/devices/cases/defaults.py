@@ -138,6 +138,8 @@ class OldFleet(Fleet):
         super().__init__(stage, node)
         self.cas = {name: authority(stage, name) for name in ("clients", "servers", "unused")}
         self.cas["expired"] = authority(stage, "expired", begins=-100, ends=-1)
+        # The upgrade made it strict, so `status --strict` failed at once, and renewals stopped at its expiry.
+        self.cas["expiring"] = authority(stage, "expiring", ends=20)
         self.lapsed = Certificate(stage, "lapsed", ends=-1)
         # It only claims the issuer of the first CA, so it says nothing about that CA's certificates.
         claiming = authority(stage, "clients").issue("claiming", extensions=FOR_SERVERS)
@@ -159,14 +161,14 @@ class OldFleet(Fleet):
         return self.connect("d1").try_subscribe("$monitoring/d2/json")
 
     def check_upgraded(self):
-        strict = {"clients": True, "unused": True, "servers": False, "expired": False}
+        strict = {"clients": True, "unused": True, "servers": False, "expired": False, "expiring": False}
 
         def lenient():
             notices = self.api.get("warnings").get("notices", [])
             cases = [case for it in notices if it["kind"] == "authority_lenient" for case in it["cases"]]
             return sorted(case["detail"].split('"')[1] for case in cases)
 
-        until(lambda: lenient() == ["expired", "servers"], lenient)
+        until(lambda: lenient() == ["expired", "expiring", "servers"], lenient)
         same(strictness(self.node, REGISTRY), strict)
         same([settings(self.node, it) for it in (REGISTRY, "careful")], [OFF | {PRIVATE: True}, ON])
         assert "CA without strict checks" in self.node.attempt("status").stdout
