@@ -168,6 +168,9 @@ impl SourceComparison<'_> {
                 let is_generated = |it: &pb::Password| it.id == PASSWORD_NAME;
                 object.prune_scope.passwords |=
                     device.passwords.iter().any(is_generated) && !wanted.passwords.iter().any(is_generated);
+                if self.is_prune && !object.prune_scope.passwords {
+                    object.prune_scope.passwords = spare_other_passwords(self.source, &mut wanted, device);
+                }
                 self.device(&mut wanted, object.location, position, device, &held.id);
                 object.message = PackedMessage::new(Message::Device(wanted));
             }
@@ -361,6 +364,20 @@ impl ReplacedPasswords {
         }
         Ok(())
     }
+}
+
+/// If `wanted` has a password of `source`, adds the stored passwords of other origins, so that pruning removes only the
+/// replaced ones. Returns whether it has one.
+fn spare_other_passwords(source: &ImportSource, wanted: &mut pb::Device, held: &pb::Device) -> bool {
+    if !wanted.passwords.iter().any(|it| source.has_named(&it.id)) {
+        return false;
+    }
+    for password in held.passwords.iter().filter(|it| !source.has_named(&it.id)) {
+        if wanted.passwords.iter().all(|it| it.id != password.id) {
+            wanted.passwords.push(password.clone());
+        }
+    }
+    true
 }
 
 fn word(device: &pb::Device) -> &str {

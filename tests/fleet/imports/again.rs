@@ -102,6 +102,16 @@ fn a_changed_password_replaces_the_earlier_one_of_its_source_only() {
     migration.import(MOSQUITTO);
     assert_eq!([PASSWORD, "Autumn-Password-2"].map(|it| logs_in("lock-1", it)), [false, true]);
     assert_eq!(migration.devices()[0]["labels"]["site"], "riga");
+
+    // With `--prune`, the replaced password stayed valid unless `source.complete` had `passwords`.
+    migration.write("t.csv", "id,password,label.site\nlock-1,Winter-Password-3,riga\n");
+    migration.must("import csv t.csv --overwrite");
+    let (file, kind) = (migration.read("fleet/fleet.yaml"), "        - passwords\n");
+    assert!(file.contains(kind), "{file}");
+    migration.write("fleet/fleet.yaml", &file.replace(kind, ""));
+    migration.must("apply -f fleet --prune");
+    assert_eq!(["Autumn-Password-2", "Winter-Password-3"].map(|it| logs_in("lock-1", it)), [false, true]);
+    assert!(migration.must("device password list --device-id lock-1").contains("imported-mosquitto-"));
 }
 
 #[test]
