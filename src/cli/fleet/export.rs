@@ -40,7 +40,9 @@ impl CommandContext {
         };
         let request = pb::ExportRequest { folder_id, without_passwords: arguments.without_passwords };
         let mut objects = self.client.export(request).await?;
-        let mut document = Document::new(matches!(self.format, Format::Json | Format::JsonRest));
+        let is_json = matches!(self.format, Format::Json | Format::JsonRest);
+        let mut document =
+            Document { omits_passwords: arguments.without_passwords, ..Document::new(is_json) };
         let (progress, mut count) = (ProgressLine::new(), 0);
         while let Some(object) = objects.message().await.map_err(|status| self.client.failed(status))? {
             if let Some(object) = object.object {
@@ -127,6 +129,7 @@ impl List {
 /// Builds a fleet file incrementally.
 struct Document {
     is_json: bool,
+    omits_passwords: bool,
     list: Option<List>,
     /// The last object, held back until all its outputs have arrived.
     held: Option<(List, Value, Vec<Value>)>,
@@ -139,6 +142,7 @@ impl Document {
     fn new(is_json: bool) -> Self {
         Self {
             is_json,
+            omits_passwords: false,
             list: None,
             held: None,
             revocations: Vec::new(),
@@ -169,15 +173,26 @@ impl Document {
                 return Ok(());
             }
         };
-        self.write_held();
+        self.write_held(Some(list));
         self.held = Some((list, value, Vec::new()));
         Ok(())
     }
 
-    fn write_held(&mut self) {
+    /// `next` is the list of the following object.
+    fn write_held(&mut self, next: Option<List>) {
         let Some((list, mut value, outputs)) = self.held.take() else { return };
-        if !outputs.is_empty() {
+        // `apply --prune` spares a kind whose key is missing, so an empty kind needs its key too.
+        if matches!(list, List::Registries | List::Brokers) {
+            if value.get("certificates").is_none() {
+                value.push("certificates", Value::List(Vec::new()));
+            }
+            if value.get("passwords").is_none() && !self.omits_passwords {
+                value.push("passwords", Value::Object(Vec::new()));
+            }
             value.push("outputs", Value::List(outputs));
+        }
+        if list == List::Registries && next != Some(List::Devices) {
+            value.push("devices", Value::List(Vec::new()));
         }
         match self.is_json {
             true => self.add_json(list, &value),
@@ -220,7 +235,7 @@ impl Document {
     }
 
     fn end(&mut self) {
-        self.write_held();
+        self.write_held(None);
         if self.is_json {
             self.text.extend([self.list.map_or("", List::json_end), "}\n"]);
         } else if self.list.is_none() {
@@ -461,8 +476,12 @@ mod tests {
                 broker("l"),
             ]
         };
-        let yaml = "registries:\n  - name: a\n    devices:\n      - name: x\n      - name: w\n  - name: b\n  - name: c\n    \
-                    devices:\n      - name: z\nbrokers:\n  - name: l\n";
+        // Without the keys of empty kinds, `apply --prune` of an export spared a password that was added later.
+        let empty = "    certificates: []\n    passwords: {}\n    outputs: []\n";
+        let yaml = format!(
+            "registries:\n  - name: a\n{empty}    devices:\n      - name: x\n      - name: w\n  - name: b\n{empty}    \
+             devices: []\n  - name: c\n{empty}    devices:\n      - name: z\nbrokers:\n  - name: l\n{empty}"
+        );
         assert_eq!(written(false, all()), yaml);
         let some =
             [vec![], vec![registry("a")], vec![broker("l"), broker("m")], vec![registry("a"), broker("l")]];
