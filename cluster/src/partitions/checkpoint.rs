@@ -18,9 +18,10 @@ use super::group::Group;
 use super::log::Written;
 use super::records;
 
-/// The longest time between two checkpoints while anything is unsaved, normally and on a full disk.
+/// The longest time between two checkpoints while anything is unsaved, normally and on a full disk. The
+/// shorter one also applies while a state machine has deferred changes.
 const INTERVAL: Duration = Duration::from_secs(30);
-const INTERVAL_WHEN_FULL: Duration = Duration::from_secs(2);
+const SHORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Every flush slows down reads until it is compacted. Each uncompacted flush beyond this number extends the interval.
 const UNCOMPACTED_RUNS_TOLERATED: usize = 16;
 const INTERVAL_PER_UNCOMPACTED_RUN: Duration = Duration::from_secs(2);
@@ -82,6 +83,8 @@ pub(super) struct Checkpoints {
     pub(super) tree_bytes: u64,
     /// The tree has changed by other means than saving.
     pub(super) is_dirty: bool,
+    /// A save of the last checkpoint has left work for the next.
+    has_deferred_changes: bool,
     garbage: Option<Vec<(Bytes, Bytes)>>,
     is_collecting: bool,
     /// The number of flushed runs that the last compaction left unmerged.
@@ -105,6 +108,7 @@ impl Checkpoints {
             tree_bytes: 0,
             // Garbage may be left from the last process.
             is_dirty: true,
+            has_deferred_changes: false,
             garbage: None,
             is_collecting: false,
             uncompacted_runs: 0,
@@ -132,11 +136,12 @@ impl Checkpoints {
         }
         if self.stage == Stage::Idle {
             let is_late = now - self.begun_at >= self.interval(host)
-                && (self.is_dirty || !groups.values().all(Group::is_flushed));
+                && (self.is_dirty || self.has_deferred_changes || !groups.values().all(Group::is_flushed));
             if bytes >= due_bytes || is_late || groups.values().any(|group| group.receiver.needs_flush()) {
                 self.stage = Stage::Saving(0);
                 self.begun_at = now;
                 self.is_dirty = false;
+                self.has_deferred_changes = false;
                 self.log_bytes = log_bytes;
                 self.tree_bytes = 0;
             }
@@ -151,6 +156,8 @@ impl Checkpoints {
             }
             let (begun, unsaved_bytes) = (Instant::now(), host.owner.unsaved_bytes());
             group.core.save(&mut *host.owner).or_else(|error| group.confine(error, host))?;
+            self.has_deferred_changes |=
+                group.core.has_machine && host.owner.has_deferred_changes(*partition);
             self.saved_bytes += unsaved_bytes.saturating_sub(host.owner.unsaved_bytes()) as u64;
             if begun.elapsed() >= SLOW_SAVE {
                 self.next_save_at = Instant::now() + begun.elapsed().min(PAUSE_AFTER_SAVE_MAX);
@@ -171,7 +178,8 @@ impl Checkpoints {
     }
 
     fn interval(&self, host: &HostContext) -> Duration {
-        let base = if host.peers.is_full(host.peers.own_id) { INTERVAL_WHEN_FULL } else { INTERVAL };
+        let is_urgent = self.has_deferred_changes || host.peers.is_full(host.peers.own_id);
+        let base = if is_urgent { SHORT_INTERVAL } else { INTERVAL };
         let excess_runs = self.uncompacted_runs.saturating_sub(UNCOMPACTED_RUNS_TOLERATED);
         base + INTERVAL_PER_UNCOMPACTED_RUN * excess_runs as u32
     }

@@ -128,7 +128,7 @@ impl ReplicaCore {
         if !self.has_machine {
             return Err(damaged(self.damage.as_deref().unwrap_or("the state of a replica is unreadable")));
         }
-        if self.saved != self.applied() {
+        if self.saved != self.applied() || owner.has_deferred_changes(self.partition) {
             let changes = owner.save(self.partition).inspect_err(|_| self.has_machine = false)?;
             let record = records::replica_record(REPLICA, self.replica, Some(&self.record));
             self.records().change(changes, vec![record]);

@@ -88,6 +88,9 @@ pub struct SalvageSource<'a> {
 /// Keys with their values in order, as they were when the scan began.
 pub type Scan = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + Send>;
 
+/// Scans key ranges `from..to` as they were when the snapshot was taken.
+pub type TreeSnapshot = Box<dyn Fn(&[u8], &[u8]) -> Scan + Send>;
+
 /// A key with its new value, or `None` to remove it.
 pub type TreeWrite = (Vec<u8>, Option<Bytes>);
 
@@ -97,6 +100,8 @@ pub trait Tree: Send + Sync {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
     /// Scans the key range `from..to`.
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan;
+    /// Takes a snapshot. Like a scan, it keeps replaced files on disk until it is dropped.
+    fn snapshot(&self) -> TreeSnapshot;
     /// Writes to the memtable. The writes of one call are flushed atomically.
     fn write(&self, writes: Vec<TreeWrite>);
     /// Makes all earlier writes durable.

@@ -59,7 +59,9 @@ mod survivor;
 pub(crate) mod system;
 mod verify;
 
-pub use environment::{PartitionEnvironment, QueueSpace, SalvageSource, Scan, SegmentFiles, Tree, TreeWrite};
+pub use environment::{
+    PartitionEnvironment, QueueSpace, SalvageSource, Scan, SegmentFiles, Tree, TreeSnapshot, TreeWrite,
+};
 pub use handle::{
     HeldReplica, PARTITIONS_MAX, PartitionInbox, PartitionLoad, PartitionStatus, Partitions, PendingRequest,
     QueueDisk,

@@ -157,6 +157,11 @@ pub trait PartitionOwner: Send + 'static {
     /// If the records cannot be read.
     fn save(&mut self, partition: u16) -> io::Result<RecordChanges>;
 
+    /// Whether the last save has left work for the next, which then follows soon, even without a new command.
+    fn has_deferred_changes(&self, _partition: u16) -> bool {
+        false
+    }
+
     /// Prepares a survivor's records for the new group decided at `point`. The records may lack commands that were
     /// applied elsewhere, and may come from another cluster with unrelated points.
     ///

@@ -21,7 +21,7 @@ use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::{ReplicaRecord, TreeRecord};
 use rookery_thresholds::Threshold;
 
-use super::environment::{Scan, Tree, TreeWrite, damaged, skip_damage};
+use super::environment::{Scan, Tree, TreeSnapshot, TreeWrite, damaged, skip_damage};
 
 /// The kind of a key that holds a replica's record.
 pub(super) const REPLICA: u8 = b'r';
@@ -74,6 +74,12 @@ impl MachineRecords {
     /// Scans the key range `from..to`.
     pub fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
         without_prefix(self.tree.scan(&self.key(from), &self.key(to)))
+    }
+
+    /// The records as they are now.
+    pub fn snapshot(&self) -> TreeSnapshot {
+        let (records, scan) = (self.clone(), self.tree.snapshot());
+        Box::new(move |from, to| without_prefix(scan(&records.key(from), &records.key(to))))
     }
 
     /// Applies the changes atomically with `more`, whose keys get no prefix.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::environment::{Scan, SegmentFiles, Tree, TreeWrite, damaged};
+use super::environment::{Scan, SegmentFiles, Tree, TreeSnapshot, TreeWrite, damaged};
 use super::owner::RequestOrigin;
 use super::records::{self, REPLICA};
 
@@ -210,6 +210,19 @@ impl SegmentFiles for MemoryDisk {
     }
 }
 
+impl MemoryDisk {
+    /// Scans a copy of the tree, or else the tree itself.
+    fn scan_version(&self, copy: Option<&BTreeMap<Vec<u8>, Bytes>>, from: &[u8], to: &[u8]) -> Scan {
+        let mut content = self.0.lock();
+        if let Err(error) = content.check_tree_read(|key| from <= key && key < to) {
+            return Box::new(std::iter::once(Err(error)));
+        }
+        let found = copy.unwrap_or(&content.tree).range(from.to_vec()..to.to_vec());
+        let found: Vec<_> = found.map(|(key, value)| Ok((key.clone().into(), value.clone()))).collect();
+        Box::new(found.into_iter())
+    }
+}
+
 impl Tree for MemoryDisk {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         let mut content = self.0.lock();
@@ -218,13 +231,12 @@ impl Tree for MemoryDisk {
     }
 
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
-        let mut content = self.0.lock();
-        if let Err(error) = content.check_tree_read(|key| from <= key && key < to) {
-            return Box::new(std::iter::once(Err(error)));
-        }
-        let found = content.tree.range(from.to_vec()..to.to_vec());
-        let found: Vec<_> = found.map(|(key, value)| Ok((key.clone().into(), value.clone()))).collect();
-        Box::new(found.into_iter())
+        self.scan_version(None, from, to)
+    }
+
+    fn snapshot(&self) -> TreeSnapshot {
+        let (disk, tree) = (self.clone(), self.0.lock().tree.clone());
+        Box::new(move |from, to| disk.scan_version(Some(&tree), from, to))
     }
 
     fn write(&self, writes: Vec<TreeWrite>) {

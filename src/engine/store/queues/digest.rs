@@ -11,21 +11,27 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::partitions::{DigestScan, MachineRecords, Scan};
+use rookery_cluster::partitions::{DigestScan, MachineRecords, Scan, TreeSnapshot};
+use rookery_thresholds::Threshold;
 use sha2::{Digest as _, Sha256};
 
-use super::saved::{PAGE_KEY, PARTITION_KEY, QUEUE_KEY, SHARED_KEY, damaged, last_number};
+use super::saved::{PAGE_KEY, PARTITION_KEY, QUEUE_KEY, SHARED_KEY, damaged, key, last_number};
 use crate::domain::queue::QueuedMessage;
 use crate::store::wire::queue::{self as wire, PageItem};
 
 /// The cost of handling one record or message, in addition to its bytes.
 const ITEM_COST_BYTES: usize = 64;
+/// The hashes of this many shared messages are kept, in 5 MiB. Further messages are read again for each queue.
+const SHARED_HASHES_MAX: Threshold = Threshold::new(100_000, 4);
 
 type MessageHash = [u8; 32];
 
 pub(super) struct PartitionDigest {
     /// One scan per kind of record. Pages come last, because reading them needs all other kinds.
     scans: VecDeque<Scan>,
+    snapshot: TreeSnapshot,
+    /// A failed read of a shared message, which unlike a record that cannot be decoded ends the digest.
+    read_error: Option<io::Error>,
     hasher: Sha256,
     shift: u64,
     /// Whether an envelope's number is hashed apart from its message, so that a shared message is hashed only once.
@@ -42,10 +48,12 @@ fn hash_of(message: Arc<QueuedMessage>) -> MessageHash {
 
 impl PartitionDigest {
     pub(super) fn new(records: &MachineRecords) -> Self {
-        let scans =
-            [PARTITION_KEY, QUEUE_KEY, SHARED_KEY, PAGE_KEY].map(|kind| records.scan(&[kind], &[kind + 1]));
+        let snapshot = records.snapshot();
+        let scans = [PARTITION_KEY, QUEUE_KEY, PAGE_KEY].map(|kind| snapshot(&[kind], &[kind + 1]));
         Self {
             scans: scans.into(),
+            snapshot,
+            read_error: None,
             hasher: Sha256::new(),
             shift: 0,
             has_output_sharing: false,
@@ -76,15 +84,25 @@ impl PartitionDigest {
                 }
                 self.add(key, &wire::encode_queue(&state, false));
             }
-            Some(SHARED_KEY) => {
-                // A damaged message matters only if a queue refers to it.
-                if let Some(PageItem::Own(message)) = wire::decode_page(value).unwrap_or_default().pop() {
-                    self.shared.insert(last_number(key)?, hash_of(message));
-                }
-            }
             _ => self.add_page(key, value)?,
         }
         Ok(())
+    }
+
+    fn shared_hash(&mut self, number: u64) -> Option<MessageHash> {
+        if let Some(hash) = self.shared.get(&number) {
+            return Some(*hash);
+        }
+        let [from, to] = [number, number.checked_add(1)?].map(|number| key(SHARED_KEY, &[number]));
+        let found = (self.snapshot)(&from, &to).next()?;
+        let (_, page) = found.map_err(|error| self.read_error = Some(error)).ok()?;
+        self.spent_bytes += page.len();
+        let PageItem::Own(message) = wire::decode_page(page).ok()?.pop()? else { return None };
+        let hash = hash_of(message);
+        if self.shared.len() < SHARED_HASHES_MAX.get() {
+            self.shared.insert(number, hash);
+        }
+        Some(hash)
     }
 
     fn add_page(&mut self, key: &[u8], page: Bytes) -> io::Result<()> {
@@ -103,7 +121,7 @@ impl PartitionDigest {
                 }
                 PageItem::Own(message) => (hash_of(message), None),
                 PageItem::Shared { number: id, envelope_number } => (
-                    *self.shared.get(&id).ok_or_else(|| damaged("a shared message is missing"))?,
+                    self.shared_hash(id).ok_or_else(|| damaged("a shared message is missing"))?,
                     envelope_number,
                 ),
             };
@@ -130,6 +148,7 @@ impl DigestScan for PartitionDigest {
             self.spent_bytes += ITEM_COST_BYTES + value.len();
             // A record that cannot be decoded makes the digest differ, so that the replica is rebuilt.
             if self.add_record(&key, value.clone()).is_err() {
+                self.read_error.take().map_or(Ok(()), Err)?;
                 self.add(&key, &value);
             }
         }

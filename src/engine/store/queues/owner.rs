@@ -399,6 +399,10 @@ impl PartitionOwner for QueueOwner {
         self.replicas.get_mut(&partition).map_or(Ok(RecordChanges::default()), |replica| replica.saved.save())
     }
 
+    fn has_deferred_changes(&self, partition: u16) -> bool {
+        self.replicas.get(&partition).is_some_and(|replica| replica.saved.has_deferred_changes())
+    }
+
     fn inherit(&mut self, records: &MachineRecords, point: u128) -> io::Result<RecordChanges> {
         saved::inherit(records, Stamp::of_entry(point), self.directory.now())
     }

@@ -8,10 +8,12 @@
 //! | `u`, queue, the same number | the numbers of the shared messages that this page uses |
 //! | `s`, number | a page of one message that is saved once for several queues |
 //! | `c`, number | the reference count of that shared message |
+//! | `r`, a `u` key | another `u` key: the records from that one up to this one are still to be [released](release) |
 //!
 //! Numbers are eight bytes, big-endian. Message numbers are stored minus the partition's shift. A page is deleted when
 //! its last message leaves the queue.
 
+mod release;
 mod salvage;
 
 use std::collections::HashMap;
@@ -23,6 +25,7 @@ use bytes::Bytes;
 use rookery_cluster::partitions::{MachineRecords, RecordChanges};
 use rookery_thresholds::Threshold;
 
+use self::release::{PageRun, UnreleasedRuns};
 pub(super) use self::salvage::salvage;
 use crate::domain::queue::inheritance::Inheritance;
 use crate::domain::queue::partition::{Partition, UnsavedChanges};
@@ -38,6 +41,7 @@ pub(super) const PAGE_KEY: u8 = b'm';
 const REFERENCES_KEY: u8 = b'u';
 pub(super) const SHARED_KEY: u8 = b's';
 const REFERENCE_COUNT_KEY: u8 = b'c';
+const UNRELEASED_KEY: u8 = b'r';
 
 /// A page ends when it reaches this size or this number of messages.
 const PAGE_BYTES: Threshold = Threshold::new(16 * 1024, 512);
@@ -50,13 +54,14 @@ pub(super) struct SavedPartition {
     pub(super) machine: Partition,
     records: MachineRecords,
     next_shared: u64,
+    unreleased: UnreleasedRuns,
 }
 
 pub(super) fn damaged(what: impl std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("a queue is damaged: {what}"))
 }
 
-fn key(kind: u8, numbers: &[u64]) -> Vec<u8> {
+pub(super) fn key(kind: u8, numbers: &[u64]) -> Vec<u8> {
     std::iter::once(kind).chain(numbers.iter().flat_map(|number| number.to_be_bytes())).collect()
 }
 
@@ -78,7 +83,8 @@ impl SavedPartition {
             Ok((QueueId(last_number(&key)?), state, has_shared))
         });
         let machine = Partition::restored(state, queues)?;
-        Ok(Self { machine, records, next_shared })
+        let unreleased = UnreleasedRuns::open(&records)?;
+        Ok(Self { machine, records, next_shared, unreleased })
     }
 
     /// The messages and bytes that count toward a queue's limits. Format 3 cannot free the disk space of messages that
@@ -149,16 +155,16 @@ impl SavedPartition {
     pub(super) fn save(&mut self) -> io::Result<RecordChanges> {
         let UnsavedChanges { dropped, changed } = self.machine.take_changes();
         let mut changes = RecordChanges::default();
-        let mut released = Vec::new();
+        let mut removed = Vec::new();
         for (id, saved) in dropped {
-            self.remove_pages(id, saved, saved.to, &mut changes, &mut released)?;
+            removed.extend(self.remove_pages(id, saved, saved.to, &mut changes));
             if self.machine.queue(id).is_none() {
                 changes.writes.push((key(QUEUE_KEY, &[id.0]), None));
             }
         }
         let shared = self.share(&changed, &mut changes);
         for (id, queue) in &changed {
-            self.remove_pages(*id, queue.saved, queue.state.head.number, &mut changes, &mut released)?;
+            removed.extend(self.remove_pages(*id, queue.saved, queue.state.head.number, &mut changes));
             let has_shared =
                 write_pages(queue, |kind, number| self.page_key(kind, *id, number), &shared, &mut changes);
             let has_shared = self.machine.finish_saving(*id, has_shared);
@@ -166,62 +172,36 @@ impl SavedPartition {
                 .writes
                 .push((key(QUEUE_KEY, &[id.0]), Some(wire::encode_queue(&queue.state, has_shared))));
         }
-        self.release(released, &mut changes)?;
+        // A node of format 10 would reject the record of an unfinished run.
+        let may_defer = self.machine.state.has_output_sharing;
+        self.unreleased.release(&self.records, removed, may_defer, &mut changes)?;
         changes
             .writes
             .push((vec![PARTITION_KEY], Some(wire::encode_partition(&self.machine.state, self.next_shared))));
         Ok(changes)
     }
 
-    /// Removes the saved pages that end before `head`, and lists the shared messages that they used.
+    /// Whether another save has work to do, even if no command is applied until then.
+    pub(super) fn has_deferred_changes(&self) -> bool {
+        !self.unreleased.is_empty()
+    }
+
+    /// Removes the saved pages that end before `head`. Returns their run if they may use shared messages.
     fn remove_pages(
         &self,
         id: QueueId,
         saved: SavedMessages,
         head: u64,
         changes: &mut RecordChanges,
-        released: &mut Vec<u64>,
-    ) -> io::Result<()> {
+    ) -> Option<PageRun> {
         let Range { start, end } = saved.from..head.min(saved.to);
         if start >= end {
-            return Ok(());
+            return None;
         }
-        let bounds = |kind| (self.page_key(kind, id, start), self.page_key(kind, id, end));
-        changes.garbage.push(bounds(PAGE_KEY));
-        if saved.has_shared {
-            let (from, to) = bounds(REFERENCES_KEY);
-            for found in self.records.scan(&from, &to) {
-                released.extend(found?.1.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number)));
-            }
-            changes.garbage.push((from, to));
-        }
-        Ok(())
-    }
-
-    /// Releases one reference for each occurrence of a number. Consecutive messages that lose their last reference
-    /// become one garbage range, so deleting a large backlog does not write a record for each of them.
-    fn release(&self, mut released: Vec<u64>, changes: &mut RecordChanges) -> io::Result<()> {
-        released.sort_unstable();
-        let mut unused: Vec<Range<u64>> = Vec::new();
-        for references in released.chunk_by(|a, b| a == b) {
-            let (number, released) = (references[0], references.len() as u64);
-            let count_key = key(REFERENCE_COUNT_KEY, &[number]);
-            let count = self.records.get(&count_key)?.map_or(Ok(0), |count| last_number(&count))?;
-            debug_assert!(
-                released <= count,
-                "shared message {number} has {count} references, not {released}"
-            );
-            match (count.saturating_sub(released), unused.last_mut()) {
-                (0, Some(last)) if last.end == number => last.end += 1,
-                (0, _) => unused.push(number..number + 1),
-                (left, _) => changes.writes.push((count_key, Some(left.to_be_bytes().to_vec().into()))),
-            }
-        }
-        for Range { start, end } in unused {
-            let bounds = |kind| (key(kind, &[start]), key(kind, &[end]));
-            changes.garbage.extend([SHARED_KEY, REFERENCE_COUNT_KEY].map(bounds));
-        }
-        Ok(())
+        changes.garbage.push((self.page_key(PAGE_KEY, id, start), self.page_key(PAGE_KEY, id, end)));
+        saved
+            .has_shared
+            .then(|| self.page_key(REFERENCES_KEY, id, start)..self.page_key(REFERENCES_KEY, id, end))
     }
 
     /// Writes the messages that are worth sharing.
@@ -273,7 +253,7 @@ pub(in crate::store) fn check_record(key: &[u8], value: Bytes) -> io::Result<u64
         Some(PARTITION_KEY) => wire::decode_partition(value).map(|_| 0).map_err(damaged),
         Some(QUEUE_KEY) => wire::decode_queue(value).map(|(state, _)| state.messages()).map_err(damaged),
         Some(PAGE_KEY | SHARED_KEY) => wire::decode_page(value).map(|_| 0).map_err(damaged),
-        Some(REFERENCES_KEY | REFERENCE_COUNT_KEY) => last_number(&value).map(|_| 0),
+        Some(REFERENCES_KEY | REFERENCE_COUNT_KEY | UNRELEASED_KEY) => last_number(&value).map(|_| 0),
         _ => Err(damaged("a record is of an unknown kind")),
     }
 }

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use lsm_tree::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy, PinningPolicy};
 use lsm_tree::{
-    AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, InternalValue, Memtable,
+    AbstractTree as _, AnyTree, Cache, CompressionType, Config, Guard as _, InternalValue, KvPair, Memtable,
     SequenceNumberCounter, UserKey, ValueType,
 };
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ use self::errors::TreeErrors;
 pub(super) use self::levels::pending_compaction_bytes;
 pub(super) use self::readable::{copy_readable, readable_keys};
 use super::budget::SpaceBudget;
-use crate::partitions::environment::{Scan, Tree, TreeWrite};
+use crate::partitions::environment::{Scan, Tree, TreeSnapshot, TreeWrite};
 use crate::storage::lsm_files::{self, TableFile};
 
 const BLOCK_BYTES: u32 = 16 * 1024;
@@ -59,31 +59,46 @@ pub(super) struct LsmTree {
     compactions: Arc<AtomicU64>,
 }
 
-/// A scan that outlives a compaction holds the last references to the replaced files, so dropping the scan deletes
+/// A reader that outlives a compaction holds the last references to the replaced files, so dropping the reader deletes
 /// them. The partitions' thread must not wait for that.
-struct TreeScan {
-    items: Scan,
+struct FileReader<T: Send + 'static> {
+    /// Present until the drop.
+    reader: Option<T>,
     compactions: Arc<AtomicU64>,
     compactions_before: u64,
 }
 
-impl Iterator for TreeScan {
-    type Item = io::Result<(Bytes, Bytes)>;
+impl<T: Iterator + Send> Iterator for FileReader<T> {
+    type Item = T::Item;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.items.next()
+        self.reader.as_mut()?.next()
     }
 }
 
-impl Drop for TreeScan {
+impl<T: Send> Drop for FileReader<T> {
     fn drop(&mut self) {
         if self.compactions.load(Ordering::Relaxed) != self.compactions_before
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let items = std::mem::replace(&mut self.items, Box::new(std::iter::empty()));
-            runtime.spawn_blocking(move || drop(items));
+            let reader = self.reader.take();
+            runtime.spawn_blocking(move || drop(reader));
         }
     }
+}
+
+/// Turns the library's items from the key `from` on into a scan whose errors name the damaged file.
+fn scan_of(
+    items: impl Iterator<Item = lsm_tree::Result<KvPair>> + Send + 'static,
+    from: &[u8],
+    errors: &Arc<TreeErrors>,
+) -> Scan {
+    let (errors, mut position) = (Arc::clone(errors), UserKey::from(from));
+    Box::new(items.map(move |item| {
+        let (key, value) = item.map_err(|error| errors.of_read(error, &position))?;
+        position = key.clone();
+        Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+    }))
 }
 
 impl LsmTree {
@@ -118,6 +133,14 @@ impl LsmTree {
         };
         opened.load_garbage_count()?;
         Ok(opened)
+    }
+
+    /// Calls `begin` between two writes, with the sequence number that it returns too.
+    fn begin_reading<T: Send>(&self, begin: impl FnOnce(u64) -> T) -> (FileReader<T>, u64) {
+        let _no_write = self.memtable.lock();
+        let (compactions_before, now) = (self.compactions.load(Ordering::Relaxed), self.sequence.get());
+        let compactions = Arc::clone(&self.compactions);
+        (FileReader { reader: Some(begin(now)), compactions, compactions_before }, now)
     }
 
     /// No read that starts from now on needs a value that was replaced before this sequence number. Running reads keep
@@ -168,17 +191,24 @@ impl Tree for LsmTree {
     }
 
     fn scan(&self, from: &[u8], to: &[u8]) -> Scan {
-        let _no_write = self.memtable.lock();
-        let compactions_before = self.compactions.load(Ordering::Relaxed);
-        let guards = self.tree.range(from..to, self.sequence.get(), None);
-        let errors = Arc::clone(&self.errors);
-        let mut position = UserKey::from(from);
-        let items = Box::new(guards.map(move |guard| {
-            let (key, value) = guard.into_inner().map_err(|error| errors.of_read(error, &position))?;
-            position = key.clone();
-            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
-        }));
-        Box::new(TreeScan { items, compactions: Arc::clone(&self.compactions), compactions_before })
+        let (items, _) = self.begin_reading(|now| self.tree.range(from..to, now, None));
+        scan_of(items.map(|guard| guard.into_inner()), from, &self.errors)
+    }
+
+    fn snapshot(&self) -> TreeSnapshot {
+        let (version, then) = self.begin_reading(|_| self.tree.get_version_history_lock().latest_version());
+        let (version, errors) = (Arc::new(version), Arc::clone(&self.errors));
+        Box::new(move |from, to| {
+            let files = version.reader.clone().expect("a reader is present until it is dropped");
+            let items = lsm_tree::Tree::create_internal_range(files, &(from..to), then, None);
+            // The scan may outlive the snapshot.
+            let version = Arc::clone(&version);
+            let pairs = items.map(move |item| {
+                let _kept = &version;
+                item.map(|item| (item.key.user_key, item.value))
+            });
+            scan_of(pairs, from, &errors)
+        })
     }
 
     fn write(&self, writes: Vec<TreeWrite>) {

@@ -95,14 +95,15 @@ fn what_was_flushed_is_there_after_a_crash_and_nothing_else() {
     let tree = open(directory.path()).unwrap();
     tree.write(vec![(key(1), Some("old".into())), (key(2), Some("gone".into()))]);
     tree.flush().unwrap();
-    let before = tree.scan(&key(0), &key(9));
+    let (before, snapshot) = (tree.scan(&key(0), &key(9)), tree.snapshot());
     tree.write(vec![(key(1), Some("new".into())), (key(2), None)]);
     tree.flush().unwrap();
     tree.compact(u64::from(u32::MAX)).unwrap();
     tree.write(vec![(key(3), Some("lost".into()))]);
     let values = |scan: Scan| scan.map(|found| found.unwrap().1).collect::<Vec<_>>();
     assert_eq!(values(before), ["old", "gone"], "a scan keeps its point in time");
-    drop(tree);
+    assert_eq!(values(snapshot(&key(2), &key(9))), ["gone"], "so do the later scans of a snapshot");
+    drop((snapshot, tree));
 
     let tree = open(directory.path()).unwrap();
     assert_eq!(values(tree.scan(&key(0), &key(9))), ["new"]);

@@ -11,7 +11,7 @@ use rookery_cluster::partitions::{MachineRecords, MachineRemains, RecordChanges}
 
 use super::{
     PAGE_KEY, PARTITION_KEY, QUEUE_KEY, REFERENCE_COUNT_KEY, REFERENCES_KEY, SHARED_KEY, SavedPartition,
-    damaged, key, last_number,
+    UNRELEASED_KEY, damaged, key, last_number,
 };
 use crate::clock;
 use crate::domain::queue::command::{QueueChange, QueueCommand};
@@ -111,7 +111,7 @@ impl RecordRepair<'_> {
         }
         put(records, vec![PARTITION_KEY], Some(wire::encode_partition(&state, next_shared)));
         // References and their counts are derived from the pages again.
-        for kind in [REFERENCES_KEY, REFERENCE_COUNT_KEY] {
+        for kind in [REFERENCES_KEY, REFERENCE_COUNT_KEY, UNRELEASED_KEY] {
             for found in records.scan(&[kind], &[kind + 1]) {
                 put(records, found?.0.to_vec(), None);
             }

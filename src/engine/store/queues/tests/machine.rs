@@ -18,7 +18,7 @@ use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 use crate::store::queues::digest::PartitionDigest;
-use crate::store::queues::saved::SavedPartition;
+use crate::store::queues::saved::{SavedPartition, check_record};
 use crate::store::wire::queue::{decode_batch, encode_batch};
 
 struct Bench {
@@ -233,6 +233,49 @@ fn deleting_a_backlog_of_shared_messages_writes_no_record_for_each_message() {
     [1, 2].into_iter().for_each(|id| bench.change(id, QueueChange::Drop));
     let changes = bench.saved.save().unwrap();
     assert_eq!((changes.writes.len(), changes.garbage.len()), (3, 6));
+}
+
+/// Deleting one of two queues with a large common backlog read and wrote a record for each message in a single save.
+#[test]
+fn a_long_run_of_shared_messages_is_released_in_pieces_also_across_restarts() {
+    let _tiny = rookery_thresholds::select_on_this_thread(true);
+    let mut bench = Bench::new();
+    bench.apply_of(None, QueueCommand::BeginOutputSharing);
+    let messages = Vec::from_iter((0..100).map(|byte| message(vec![byte; 100])));
+    for message in &messages {
+        bench.apply_of(None, QueueCommand::Append(vec![QueueId(1), QueueId(2)], Arc::clone(message)));
+    }
+    bench.save();
+    for (id, remaining) in [(1, &messages[..]), (2, &[])] {
+        bench.change(id, QueueChange::Drop);
+        let mut saves = 0;
+        while saves == 0 || bench.saved.has_deferred_changes() {
+            bench.save();
+            bench.tree.scan(&[0], &[255]).map(Result::unwrap).for_each(|(key, value)| {
+                check_record(&key[size_of::<u64>()..], value).unwrap();
+            });
+            bench = Bench::open(bench.tree);
+            assert_eq!(bench.read(2, 0), remaining);
+            saves += 1;
+        }
+        assert_eq!(saves, 13);
+    }
+    assert_eq!(bench.tree.scan(&[0], &[255]).count(), 1, "only the partition's own record stays");
+}
+
+/// A digest kept the hash of every shared message in memory.
+#[test]
+fn a_digest_rereads_the_shared_messages_that_it_cannot_remember_as_they_were_at_its_start() {
+    let mut bench = Bench::new();
+    for byte in 0..20 {
+        bench.apply_of(None, QueueCommand::Append(vec![QueueId(1), QueueId(2)], message(vec![byte; 5000])));
+    }
+    let expected = bench.digest();
+    let mut scan = PartitionDigest::new(&MachineRecords::new(Arc::clone(&bench.tree), 1));
+    [1, 2].into_iter().for_each(|id| bench.change(id, QueueChange::Drop));
+    bench.save();
+    let _tiny = rookery_thresholds::select_on_this_thread(true);
+    assert_eq!(scan.advance(usize::MAX).unwrap(), Some(expected));
 }
 
 /// A checkpoint read one reference record for each device that had received a small broadcast, or was deleted.
