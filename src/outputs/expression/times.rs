@@ -38,7 +38,7 @@ fn nanoseconds(seconds: &Datum) -> Option<i128> {
 
 /// Reads `UTC+8` or `GMT-05:30` with the sign of an offset. The library would read a POSIX zone, with the other sign.
 fn offset_from_utc(name: &str) -> Option<Offset> {
-    let (base, rest) = name.split_at_checked(3)?;
+    let (base, rest) = name.trim_end().split_at_checked(3)?;
     let (sign, digits) = rest.trim_start().split_at_checked(1)?;
     let is_offset = ["UTC", "GMT"].iter().any(|it| it.eq_ignore_ascii_case(base))
         && ["+", "-"].contains(&sign)
@@ -104,8 +104,10 @@ pub(super) fn parse(arguments: &[Datum], budget: &Budget) -> Result<jiff::Timest
             if (0..100).contains(&local.year()) && !text.contains(&format!("{:04}", local.year())) {
                 return Err(NoValue::failed("%Y needs four digits; use %y for a year with two"));
             }
-            let own_zone = fields.iana_time_zone().filter(|_| fields.offset().is_none()).map(zone);
-            (local, fields.offset(), own_zone.transpose()?)
+            // `%Q` also matches an abbreviation such as `CEST`, which leaves the zone to the argument.
+            let is_name = |name: &&str| name.contains('/') || zone(name).is_ok();
+            let own_name = fields.iana_time_zone().filter(|_| fields.offset().is_none()).filter(is_name);
+            (local, fields.offset(), own_name.map(zone).transpose()?)
         }
         _ => return Err(NoValue::wrong_types(arguments)),
     };

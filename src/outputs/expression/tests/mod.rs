@@ -91,6 +91,7 @@ fn times_are_parsed_in_their_zone() {
         // These were read as POSIX zones, with the opposite sign.
         ("parse_time('2026-07-01T12:00:00', 'UTC+8')", json!("2026-07-01T04:00:00Z")),
         ("parse_time('2026-07-01T12:00:00', 'GMT+08:00')", json!("2026-07-01T04:00:00Z")),
+        ("parse_time('2026-07-01T12:00:00', 'UTC+8 ')", json!("2026-07-01T04:00:00Z")),
         ("parse_time('2026-07-01T12:00:00', 'gmt-5')", json!("2026-07-01T17:00:00Z")),
         ("parse_time('2026-07-01T12:00:00', 'UTC+5:30')", json!("2026-07-01T06:30:00Z")),
         ("parse_time('2026-07-01T12:00:00', 'UTC +0530')", json!("2026-07-01T06:30:00Z")),
@@ -101,6 +102,8 @@ fn times_are_parsed_in_their_zone() {
         ("parse_time('2026-07-01T12:00:00[Asia/Tokyo]', 'UTC')", json!("2026-07-01T03:00:00Z")),
         ("parse_time('2026-07-01 12:00 Asia/Tokyo', 'UTC', '%F %R %Q')", json!("2026-07-01T03:00:00Z")),
         ("parse_time('86400', 'Asia/Tokyo', '%s')", json!("1970-01-02T00:00:00Z")),
+        // An abbreviation was rejected as an unknown zone.
+        ("parse_time('2026-07-01 12:00 CEST', 'Europe/Berlin', '%F %R %Q')", json!("2026-07-01T10:00:00Z")),
     ]);
 }
 
