@@ -22,6 +22,9 @@ const LARGE_FRACTION: u64 = 32;
 const LARGE_BYTES_MIN: u64 = 1 << 20;
 /// A full output stays full down to this fill. Waiting clients reconnect when it opens, so that must be rare.
 const REOPENING_FILL: f64 = 0.875;
+/// The level stays in force while the queues are within this fraction of their bound. If it ended with each trim, a
+/// queue would grow unchecked until the measurements agree again, and could use up a small share meanwhile.
+const NEAR_BOUND_FRACTION: u64 = 16;
 /// Trimming and reopening wait until this many consecutive measurements agree. While a partition changes its leader,
 /// one measurement may count its backlog twice or not at all.
 const AGREEING_MEASUREMENTS: usize = 4;
@@ -76,20 +79,30 @@ impl SpaceBacklog {
         let unbounded_bytes = self.unbounded_bytes();
         let allowed_bytes = (share(self.undisturbed_headroom_bytes) / 4 * 3)
             .min((share(self.headroom_bytes) / 8 * 7).saturating_sub(unbounded_bytes));
-        let excess_bytes = self.held_bytes.saturating_sub(unbounded_bytes + allowed_bytes);
-        if excess_bytes == 0 {
+        let held_bytes = self.held_bytes.saturating_sub(unbounded_bytes);
+        if held_bytes <= allowed_bytes - allowed_bytes / NEAR_BOUND_FRACTION {
             return None;
         }
         let auto = || self.joint.iter().filter(|it| it.policy.is_auto());
         let grown = auto().filter(|it| it.bytes() > it.policy.floor.bytes_max).map(|it| (it.bytes(), 1));
         let grown: Vec<_> = grown.chain(self.grown_sessions.iter().copied()).collect();
-        let grown_bytes: u64 = grown.iter().map(|(bytes, queues)| bytes * queues).sum();
-        let level_bytes = water_level(grown_bytes.saturating_sub(excess_bytes), grown);
-        let of_parts = |it: &JointBacklog| {
-            (it.id, water_level(level_bytes, it.parts.iter().map(|bytes| (*bytes, 1)).collect()))
-        };
+        let level_bytes = level((total_bytes(&grown) + allowed_bytes).saturating_sub(held_bytes), grown);
+        let of_parts =
+            |it: &JointBacklog| (it.id, level(level_bytes, it.parts.iter().map(|it| (*it, 1)).collect()));
         Some(TrimLevels { level_bytes, joint: auto().map(of_parts).collect() })
     }
+}
+
+/// `classes` has sizes, each with its number of queues.
+fn total_bytes(classes: &[(u64, u64)]) -> u64 {
+    classes.iter().map(|(bytes, queues)| bytes * queues).sum()
+}
+
+/// The size to which the largest queues must shrink, or may grow, so that all together fit into `bytes_max`.
+fn level(bytes_max: u64, classes: Vec<(u64, u64)>) -> u64 {
+    let largest_bytes = classes.iter().map(|(bytes, _)| *bytes).max().unwrap_or(0);
+    let room_bytes = bytes_max.saturating_sub(total_bytes(&classes));
+    water_level(bytes_max, classes).min(largest_bytes + room_bytes)
 }
 
 /// The sizes to which a space's `auto` queues are trimmed, unless their floor is higher.

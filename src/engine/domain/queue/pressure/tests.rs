@@ -55,21 +55,32 @@ fn outputs_that_fail_one_after_another_leave_room() {
 
 #[test]
 fn the_largest_auto_queues_are_trimmed_above_three_quarters() {
-    assert_eq!(level(&backlog(&[], &[500, 100])), None);
+    assert_eq!(level(&backlog(&[], &[450, 100])), None);
     assert_eq!(level(&backlog(&[], &[550, 100])), Some(500));
     assert_eq!(level(&backlog(&[], &[350, 300, 100])), Some(250));
     let only_exact_queues = SpaceBacklog { grown_sessions: Vec::new(), ..backlog(&[], &[700]) };
     assert_eq!(level(&only_exact_queues), Some(0));
 }
 
+/// The level ended with each trim, so a forgotten session filled a small share again and again, and stopped its space.
+#[test]
+fn the_level_stays_in_force_near_the_bound_and_leaves_the_rest_of_the_room() {
+    let mut gauge = PressureGauge::default();
+    let sizes = [510, 520, 530, 540, 500, 499, 500, 480, 500];
+    let levels =
+        sizes.map(|size| gauge.update(&backlog(&[], &[size, 100])).trim.map(|it| it.level_bytes / GIB));
+    assert_eq!(levels[AGREEING_MEASUREMENTS - 1..], [Some(500); 6]);
+}
+
 #[test]
 fn an_output_is_full_before_its_growth_causes_a_trim() {
     for session in [0, 100, 300, 500, 600] {
         let at_bound = backlog(&[(800 - session) / 2], &[session]);
-        assert_eq!((full(&settled(&at_bound)), level(&at_bound)), (vec![0], None), "{session}");
+        assert_eq!(full(&settled(&at_bound)), [0], "{session}");
+        assert!(level(&at_bound).is_none_or(|level| level >= session), "{session}");
     }
     let beside_another_space = SpaceBacklog { headroom_bytes: 100 * GIB, ..backlog(&[], &[600]) };
-    assert_eq!(level(&beside_another_space), None);
+    assert_eq!(level(&beside_another_space), Some(600));
 }
 
 #[test]
