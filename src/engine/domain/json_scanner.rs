@@ -86,6 +86,7 @@ impl<'a> JsonScanner<'a> {
     }
 
     /// Reads a string, a number, `true`, `false` or `null`, and returns it as it is written.
+    #[inline(always)]
     pub fn scalar(&mut self) -> Option<&'a str> {
         let (first, start) = (self.peek()?, self.position);
         match first {
@@ -98,11 +99,18 @@ impl<'a> JsonScanner<'a> {
         Some(&self.text[start..self.position])
     }
 
+    #[inline(always)]
     fn skip_value(&mut self) -> Option<()> {
         match self.peek()? {
-            b'{' => self.object(|scanner, _| scanner.skip_value()),
-            b'[' => self.list(Self::skip_value),
+            b'{' | b'[' => self.skip_nested(),
             _ => self.scalar().map(drop),
+        }
+    }
+
+    fn skip_nested(&mut self) -> Option<()> {
+        match self.current()? {
+            b'{' => self.object(|scanner, _| scanner.skip_value()),
+            _ => self.list(Self::skip_value),
         }
     }
 
@@ -121,17 +129,29 @@ impl<'a> JsonScanner<'a> {
         self.expect(close)
     }
 
+    // Inlined, because most strings are so short that a call costs as much as reading them.
+    #[inline(always)]
     fn string(&mut self) -> Option<WrittenString<'a>> {
         self.expect(b'"')?;
-        let (start, mut has_escapes) = (self.position - 1, false);
+        let start = self.position - 1;
+        self.position += unescaped_length(self.rest());
+        let has_escapes = !self.skip_if(|byte| byte == b'"');
+        if has_escapes {
+            self.escaped_rest()?;
+        }
+        Some(WrittenString { text: self.text.get(start..self.position)?, has_escapes })
+    }
+
+    /// Reads a string from its first backslash on.
+    #[cold]
+    fn escaped_rest(&mut self) -> Option<()> {
         loop {
-            self.position += unescaped_length(self.rest());
             match self.take()? {
-                b'"' => return Some(WrittenString { text: &self.text[start..self.position], has_escapes }),
+                b'"' => return Some(()),
                 b'\\' => self.escape()?,
                 _ => return None,
             }
-            has_escapes = true;
+            self.position += unescaped_length(self.rest());
         }
     }
 
@@ -206,6 +226,7 @@ impl<'a> JsonScanner<'a> {
 }
 
 /// The number of bytes before the first quote, backslash or control character. Tests eight bytes at a time.
+#[inline]
 pub(super) fn unescaped_length(bytes: &[u8]) -> usize {
     const EACH_BYTE: u64 = u64::from_le_bytes([1; 8]);
     // Sets the high bit of the first byte that is below `limit`, and of no earlier byte.
