@@ -61,6 +61,7 @@ impl Unpacked {
         &mut self.batches
     }
 
+    #[cold]
     fn switch_to(&mut self, tenant: TenantKey) {
         self.tenant = tenant;
         for (shard, batch) in self.batches.iter_mut().enumerate() {

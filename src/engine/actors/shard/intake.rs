@@ -142,6 +142,7 @@ impl ShardState {
         // A member of a shared subscription may pass a message on.
         self.send_as(batch.tenant);
         let may_wait = allowance.may_wait && !batch.is_paid;
+        let followed_position = batch.followed.map_or(usize::MAX, |(position, _)| position);
         for (position, delivery) in batch.deliveries.iter().enumerate().skip(batch.delivered) {
             let bytes = delivery.cost_bytes(batch.is_paid);
             if allowance.turn_bytes == 0 {
@@ -158,8 +159,9 @@ impl ShardState {
                 self.charge(bytes);
             }
             allowance.turn_bytes = allowance.turn_bytes.saturating_sub(bytes);
-            let followed = batch.followed.filter(|(followed, _)| *followed == position);
-            if let Some((_, read_at)) = followed {
+            if position == followed_position
+                && let Some((_, read_at)) = batch.followed
+            {
                 self.take_sample(read_at);
             }
             match delivery {
@@ -184,7 +186,7 @@ impl ShardState {
                     self.clean_shared_subscriptions().deliver_assigned_plain(plain.member, assigned);
                 }),
             }
-            if followed.is_some() {
+            if position == followed_position {
                 self.end_sample();
             }
         }
