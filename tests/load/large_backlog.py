@@ -4,9 +4,11 @@
 
 One paused output and one offline session each get the whole backlog. The tool then restarts a node, compares the
 replicas, takes a backup, moves a node's replicas to a fourth node, and lets both consumers catch up. It prints the time
-of each step and the peak memory of any node. Compare two sizes: times should grow in proportion, and memory not at all.
+of each step, the CPU time of all nodes, and the peak memory of any node. Compare two sizes: times should grow in
+proportion, and memory not at all.
 
-The nodes use TMPDIR, which needs about twelve times the size. The exit code is 1 if a message is missing.
+The nodes use TMPDIR, which needs about twelve times the size, or less with --random-percent. The exit code is 1 if a
+message is missing. With `--outputs 2 --publishers 1`, one partition holds a backlog that two outputs share.
 """
 
 import argparse
@@ -32,8 +34,6 @@ from stage import Stage, same
 
 MIB = 1 << 20
 TOPIC = "readings"
-# Outputs keep a publisher's messages in one partition, so it takes several to use them all.
-PUBLISHERS = 48
 WINDOW_BYTES = MIB
 DISK_FACTOR = 12
 
@@ -41,25 +41,32 @@ DISK_FACTOR = 12
 class Meter:
     """Times steps, and samples the memory of all nodes meanwhile."""
 
-    def __init__(self, nodes: list[Node], gigabytes: float, patience_s: float) -> None:
-        self.nodes, self.gigabytes, self.patience_s, self.peak_bytes = nodes, gigabytes, patience_s, 0
-        threading.Thread(target=self.sample, daemon=True).start()
-        print("| Step | Seconds | Seconds per GB | Peak memory of a node |\n| --- | --- | --- | --- |")
+    def __init__(self, nodes: list[Node], patience_s: float) -> None:
+        self.nodes, self.patience_s, self.peak_bytes = nodes, patience_s, 0
+        self.cpu_s: dict[int, float] = {}
+        self.sample()
+        threading.Thread(target=self.keep_sampling, daemon=True).start()
+        print("| Step | Seconds | CPU seconds | Peak memory of a node |\n| --- | --- | --- | --- |")
 
     def sample(self) -> None:
+        for node in [node for node in self.nodes if node.process]:
+            with contextlib.suppress(OSError, ValueError):
+                pid = node.process.pid
+                _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
+                self.peak_bytes = max(self.peak_bytes, (resident - shared) * os.sysconf("SC_PAGE_SIZE"))
+                self.cpu_s = self.cpu_s | {pid: node.cpu_s()}
+
+    def keep_sampling(self) -> None:
         while True:
-            for process in [node.process for node in self.nodes if node.process]:
-                with contextlib.suppress(OSError, ValueError):
-                    _, resident, shared, *_ = map(int, Path(f"/proc/{process.pid}/statm").read_text().split())
-                    self.peak_bytes = max(self.peak_bytes, (resident - shared) * os.sysconf("SC_PAGE_SIZE"))
+            self.sample()
             time.sleep(0.1)
 
     @contextlib.contextmanager
     def step(self, name: str) -> Iterator[None]:
-        self.peak_bytes, begun = 0, time.monotonic()
+        self.peak_bytes, begun, cpu_s = 0, time.monotonic(), sum(self.cpu_s.values())
         yield
-        seconds = time.monotonic() - begun
-        row = f"{seconds:.1f} | {seconds / self.gigabytes:.1f} | {self.peak_bytes / MIB:.0f} MiB"
+        seconds, cpu_s = time.monotonic() - begun, sum(self.cpu_s.values()) - cpu_s
+        row = f"{seconds:.1f} | {cpu_s:.0f} | {self.peak_bytes / MIB:.0f} MiB"
         print(f"| {name} | {row} |", flush=True)
 
     def wait(self, condition: Callable[[], object], what: str) -> None:
@@ -87,12 +94,15 @@ class CountingTarget:
         return 200
 
 
-def fill(nodes: list[Node], count: int, payload_bytes: int) -> None:
-    publishers = [RawClient.connected(nodes[it % len(nodes)], "bus", f"sensor-{it}") for it in range(PUBLISHERS)]
-    window = min(max(1, WINDOW_BYTES // payload_bytes), 500)
+def fill(nodes: list[Node], count: int, options: argparse.Namespace) -> None:
+    numbers = range(options.publishers)
+    publishers = [RawClient.connected(nodes[it % len(nodes)], "bus", f"sensor-{it}") for it in numbers]
+    window = min(max(1, WINDOW_BYTES // options.payload_bytes), 500)
+    random_bytes = options.payload_bytes * options.random_percent // 100
     for turn, first in enumerate(range(0, count, window)):
-        publisher, packet_ids = publishers[turn % PUBLISHERS], range(1, min(window, count - first) + 1)
-        publisher.send(*(publisher.message(it, TOPIC, os.urandom(payload_bytes)) for it in packet_ids))
+        publisher, packet_ids = publishers[turn % len(publishers)], range(1, min(window, count - first) + 1)
+        payloads = (os.urandom(random_bytes).ljust(options.payload_bytes) for _ in packet_ids)
+        publisher.send(*(publisher.message(it, TOPIC, payload) for it, payload in zip(packet_ids, payloads)))
         for packet_id in packet_ids:
             same(publisher.expect(PUBACK).id, packet_id)
 
@@ -106,20 +116,23 @@ def drain(node: Node, count: int) -> None:
     recorder.leave()
 
 
-def measure(stage: Stage, gigabytes: float, payload_bytes: int) -> bool:
+def measure(stage: Stage, options: argparse.Namespace) -> bool:
+    gigabytes, payload_bytes = options.gigabytes, options.payload_bytes
     nodes, target = cluster(stage, long_lease=True), CountingTarget(stage)
     first, count = nodes[0], int(gigabytes * 1e9) // payload_bytes
     first.run("broker", "create", "bus", "--id", "bus", "--password", PASSWORD)
-    output = "/rookery/v1/spaces/bus/outputs/archive"
-    same(first.rest("PUT", output, target.receiver.output({"body": "lines"}))[0], 200)
-    first.run("output", "pause", "archive")
+    names = ["archive", *(f"copy-{it}" for it in range(1, options.outputs))]
+    output, *copies = (f"/rookery/v1/spaces/bus/outputs/{name}" for name in names)
+    for name, path in zip(names, [output, *copies]):
+        same(first.rest("PUT", path, target.receiver.output({"body": "lines"}))[0], 200)
+        first.run("output", "pause", name)
     RawClient.connected(first, "bus", "recorder", is_kept=True).subscribe(TOPIC).leave()
     until_whole(nodes)
-    meter = Meter(nodes, gigabytes, patience_s=300 + 600 * gigabytes)
+    meter = Meter(nodes, patience_s=300 + 600 * gigabytes)
     timeout = ("--timeout", str(int(meter.patience_s)))
 
     with meter.step(f"Publish {count:,} messages of {payload_bytes:,} bytes"):
-        fill(nodes, count, payload_bytes)
+        fill(nodes, count, options)
     with meter.step("Restart a node"):
         nodes[2].stop()
         nodes[2].up()
@@ -133,6 +146,11 @@ def measure(stage: Stage, gigabytes: float, payload_bytes: int) -> bool:
         joining = ["--join", f"{first.peer_host}:{first.ports['peer']}", "--join-secret-file", "join.secret"]
         nodes.append(Node(stage, "n4", arguments=joining, settings={"ROOKERY_CLUSTER__LEASE_MS": "10000"}).up())
         meter.run(first, "node", "evacuate", "n3", *timeout)
+    if copies:
+        with meter.step("Delete the other outputs, and watch for a minute"):
+            for name in names[1:]:
+                first.run("output", "delete", name, "--discard")
+            time.sleep(60)
     with meter.step("The session catches up"):
         drain(first, count)
     with meter.step("The output catches up"):
@@ -148,12 +166,16 @@ def main() -> int:
     parser.add_argument("binary", type=Path)
     parser.add_argument("--gigabytes", type=float, default=1, help="the size of each of the two backlogs")
     parser.add_argument("--payload-bytes", type=int, default=4096)
+    parser.add_argument("--random-percent", type=int, default=100, help="the part of a payload that does not compress")
+    parser.add_argument("--publishers", type=int, default=48, help="an output keeps each one's messages in one partition")
+    parser.add_argument("--outputs", type=int, default=1, help="all but one are deleted before the catch-up")
     arguments = parser.parse_args()
     with Stage(arguments.binary.resolve()) as stage:
-        needed_gb, free_gb = DISK_FACTOR * arguments.gigabytes, shutil.disk_usage(stage.folder).free / 1e9
+        needed_gb = DISK_FACTOR * arguments.gigabytes * arguments.random_percent / 100
+        free_gb = shutil.disk_usage(stage.folder).free / 1e9
         if free_gb < needed_gb:
             parser.error(f"this size needs {needed_gb:.0f} GB in {stage.folder.parent}, which has {free_gb:.0f} GB")
-        return int(not measure(stage, arguments.gigabytes, arguments.payload_bytes))
+        return int(not measure(stage, arguments))
 
 
 if __name__ == "__main__":
