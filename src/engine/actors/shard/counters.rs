@@ -101,7 +101,7 @@ counters! {
     counter messages_dropped_expired,
     /// QoS 0 messages above their publisher's rate.
     counter messages_dropped_over_rate,
-    /// Messages of paused publishers that were still waiting when a revocation or an error closed the connection.
+    /// Messages of paused publishers that a revocation, an error or low memory discarded when the connection closed.
     counter messages_dropped_at_close,
     /// Pauses of up to 0.5 s for publishers above their rate.
     counter publishers_slowed,
