@@ -14,7 +14,8 @@ use crate::partitions::owner::DigestScan;
 
 /// The first slice is read on the partitions' thread, so that a nearly empty partition needs no background job.
 const FIRST_SLICE_BYTES: Threshold = Threshold::new(32 * 1024, 128);
-/// A node reads at most one slice per tick, which limits digests to 20 MiB/s.
+/// A slice is collected on the tick after its start, and its pause begins only then. A digest therefore reads at most
+/// one slice in two ticks, which is 10 MiB/s.
 const SLICE_BYTES: Threshold = Threshold::new(2 << 20, 16 * 1024);
 /// The pause after a slice, as a multiple of the time that the slice took.
 const PAUSE_FACTOR: u32 = 20;

@@ -30,8 +30,7 @@ pub(super) struct PartitionDigest {
     /// One scan per kind of record. Pages come last, because reading them needs all other kinds.
     scans: VecDeque<Scan>,
     snapshot: TreeSnapshot,
-    /// A failed read of a shared message, which unlike a record that cannot be decoded ends the digest.
-    read_error: Option<io::Error>,
+    page: Option<OpenPage>,
     hasher: Sha256,
     shift: u64,
     /// Whether an envelope's number is hashed apart from its message, so that a shared message is hashed only once.
@@ -40,6 +39,15 @@ pub(super) struct PartitionDigest {
     queued: HashMap<u64, Range<u64>>,
     shared: HashMap<u64, MessageHash>,
     spent_bytes: usize,
+}
+
+/// A page whose messages are being hashed. It can span several slices, because its shared messages can be far larger
+/// than the page itself.
+struct OpenPage {
+    key: Vec<u8>,
+    value: Bytes,
+    /// The remaining messages, with their numbers.
+    items: VecDeque<(u64, PageItem)>,
 }
 
 fn hash_of(message: Arc<QueuedMessage>) -> MessageHash {
@@ -53,7 +61,7 @@ impl PartitionDigest {
         Self {
             scans: scans.into(),
             snapshot,
-            read_error: None,
+            page: None,
             hasher: Sha256::new(),
             shift: 0,
             has_output_sharing: false,
@@ -84,60 +92,82 @@ impl PartitionDigest {
                 }
                 self.add(key, &wire::encode_queue(&state, false));
             }
-            _ => self.add_page(key, value)?,
+            _ => self.open_page(key, value)?,
         }
         Ok(())
     }
 
-    fn shared_hash(&mut self, number: u64) -> Option<MessageHash> {
+    /// `None` if the message is missing or cannot be decoded. A failed read ends the digest instead.
+    fn shared_hash(&mut self, number: u64) -> io::Result<Option<MessageHash>> {
         if let Some(hash) = self.shared.get(&number) {
-            return Some(*hash);
+            return Ok(Some(*hash));
         }
-        let [from, to] = [number, number.checked_add(1)?].map(|number| key(SHARED_KEY, &[number]));
-        let found = (self.snapshot)(&from, &to).next()?;
-        let (_, page) = found.map_err(|error| self.read_error = Some(error)).ok()?;
+        let Some(next) = number.checked_add(1) else { return Ok(None) };
+        let [from, to] = [number, next].map(|number| key(SHARED_KEY, &[number]));
+        let Some((_, page)) = (self.snapshot)(&from, &to).next().transpose()? else { return Ok(None) };
         self.spent_bytes += page.len();
-        let PageItem::Own(message) = wire::decode_page(page).ok()?.pop()? else { return None };
+        let Some(PageItem::Own(message)) = wire::decode_page(page).unwrap_or_default().pop() else {
+            return Ok(None);
+        };
         let hash = hash_of(message);
         if self.shared.len() < SHARED_HASHES_MAX.get() {
             self.shared.insert(number, hash);
         }
-        Some(hash)
+        Ok(Some(hash))
     }
 
-    fn add_page(&mut self, key: &[u8], page: Bytes) -> io::Result<()> {
+    fn open_page(&mut self, key: &[u8], value: Bytes) -> io::Result<()> {
         let end = last_number(key)?.saturating_add(self.shift).saturating_add(1);
-        let queue_key = &key[..key.len() - size_of::<u64>()];
-        let queued = self.queued.get(&last_number(queue_key)?).filter(|queued| queued.start < end);
+        let queued = self.queued.get(&last_number(queue_key(key))?).filter(|queued| queued.start < end);
         let Some(queued) = queued.cloned() else { return Ok(()) };
-        let items = wire::decode_page(page).map_err(damaged)?;
+        let items = wire::decode_page(value.clone()).map_err(damaged)?;
         self.spent_bytes += items.len() * ITEM_COST_BYTES;
         let numbers = end.saturating_sub(items.len() as u64)..end;
-        for (number, item) in numbers.zip(items).filter(|(number, _)| queued.contains(number)) {
+        let items = numbers.zip(items).filter(|(number, _)| queued.contains(number)).collect();
+        self.page = Some(OpenPage { key: key.to_vec(), value, items });
+        Ok(())
+    }
+
+    /// Hashes messages until the page ends or the slice has reached `bytes`.
+    fn continue_page(&mut self, mut page: OpenPage, bytes: usize) -> io::Result<()> {
+        while self.spent_bytes < bytes {
+            let Some((number, item)) = page.items.pop_front() else { return Ok(()) };
             let (hash, envelope_number) = match item {
                 PageItem::Own(message) if self.has_output_sharing => {
                     let envelope_number = message.envelope.as_ref().map(|it| it.place.number);
-                    (hash_of(message.numbered(0)), envelope_number)
+                    (Some(hash_of(message.numbered(0))), envelope_number)
                 }
-                PageItem::Own(message) => (hash_of(message), None),
-                PageItem::Shared { number: id, envelope_number } => (
-                    self.shared_hash(id).ok_or_else(|| damaged("a shared message is missing"))?,
-                    envelope_number,
-                ),
+                PageItem::Own(message) => (Some(hash_of(message)), None),
+                PageItem::Shared { number: id, envelope_number } => (self.shared_hash(id)?, envelope_number),
             };
-            self.add(queue_key, &hash);
+            let Some(hash) = hash else {
+                // A missing message makes the digest differ, as a record that cannot be decoded does.
+                self.add(&page.key, &page.value);
+                return Ok(());
+            };
+            self.add(queue_key(&page.key), &hash);
             for number in std::iter::once(number).chain(envelope_number) {
                 self.hasher.update(number.to_be_bytes());
             }
         }
+        self.page = Some(page);
         Ok(())
     }
+}
+
+/// A page's key without its last number, which the key must have.
+fn queue_key(page_key: &[u8]) -> &[u8] {
+    &page_key[..page_key.len() - size_of::<u64>()]
 }
 
 impl DigestScan for PartitionDigest {
     fn advance(&mut self, bytes: usize) -> io::Result<Option<Bytes>> {
         self.spent_bytes = 0;
         while self.spent_bytes < bytes {
+            if let Some(page) = self.page.take() {
+                self.continue_page(page, bytes)?;
+                continue;
+            }
             let Some(scan) = self.scans.front_mut() else {
                 return Ok(Some(Bytes::copy_from_slice(&self.hasher.finalize_reset())));
             };
@@ -148,7 +178,6 @@ impl DigestScan for PartitionDigest {
             self.spent_bytes += ITEM_COST_BYTES + value.len();
             // A record that cannot be decoded makes the digest differ, so that the replica is rebuilt.
             if self.add_record(&key, value.clone()).is_err() {
-                self.read_error.take().map_or(Ok(()), Err)?;
                 self.add(&key, &value);
             }
         }

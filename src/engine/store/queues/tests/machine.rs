@@ -278,6 +278,20 @@ fn a_digest_rereads_the_shared_messages_that_it_cannot_remember_as_they_were_at_
     assert_eq!(scan.advance(usize::MAX).unwrap(), Some(expected));
 }
 
+/// One slice of a digest read all shared messages of a page, however large they were.
+#[test]
+fn a_slice_of_a_digest_ends_within_a_page_of_shared_messages() {
+    let mut bench = Bench::new();
+    for byte in 0..20 {
+        bench.apply_of(None, QueueCommand::Append(vec![QueueId(1), QueueId(2)], message(vec![byte; 5000])));
+    }
+    let sliced = bench.digest();
+    let scan = || PartitionDigest::new(&MachineRecords::new(Arc::clone(&bench.tree), 1));
+    assert_eq!(scan().advance(usize::MAX).unwrap(), Some(sliced));
+    let mut paused = scan();
+    assert!((0..20).all(|_| paused.advance(5000).unwrap().is_none()));
+}
+
 /// A checkpoint read one reference record for each device that had received a small broadcast, or was deleted.
 #[test]
 fn a_small_broadcast_is_shared_only_by_queues_with_more_messages() {
