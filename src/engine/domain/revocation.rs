@@ -280,13 +280,15 @@ impl Revocations {
     /// The holds of `before` after `lists`, whose revocations and dates this state already has.
     ///
     /// Only the latest complete list and the latest delta list of a distribution point count. A list releases no hold
-    /// of a list from the same second, because the two have no order.
+    /// of a list from the same second, because the two have no order. A complete list and a delta list from the same
+    /// second state the CA's holds only together (RFC 5280, section 5.2.3), so `lists` must then have both.
     fn holds_after(
         &self,
         before: &Self,
         lists: &[RevocationList],
     ) -> OrdSet<(SerialNumber, DistributionPoint)> {
         let (mut of_complete, mut of_delta, mut ended) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut with_complete, mut with_equal_delta) = (BTreeSet::new(), BTreeSet::new());
         for list in lists {
             let (point, at) = (list.distribution_point, Some(list.this_update_s));
             let held = list.held.iter().map(|serial_number| (*serial_number, point));
@@ -298,12 +300,15 @@ impl Revocations {
                         before.complete_update_s(&point) == at && before.delta_update_s(&point) > at;
                     if at == complete_at && !is_amended {
                         of_complete.extend(held);
+                        with_complete.insert(point);
                     }
                 }
                 CrlKind::Delta { released } if at == self.delta_update_s(&point) && at >= complete_at => {
                     of_delta.extend(held);
                     if at > complete_at {
                         ended.extend(released.iter().map(|serial_number| (*serial_number, point)));
+                    } else {
+                        with_equal_delta.insert(point);
                     }
                 }
                 CrlKind::Delta { .. } => {}
@@ -311,6 +316,7 @@ impl Revocations {
         }
         let is_replaced = |point: &DistributionPoint| {
             self.complete_update_s(point) > before.complete_update_s(point).max(before.delta_update_s(point))
+                || (with_complete.contains(point) && with_equal_delta.contains(point))
         };
         let kept = before.holds.iter().copied().filter(|(_, point)| !is_replaced(point));
         let holds = kept.chain(of_complete).filter(|hold| !ended.contains(hold)).chain(of_delta);

@@ -108,6 +108,20 @@ fn a_repeated_or_late_list_undoes_no_later_one() {
     assert_eq!(one_file, stored(&[releasing.clone(), complete, releasing]));
 }
 
+/// A complete list released no hold once a delta list from the same second was stored, even if both came together.
+#[test]
+fn a_complete_list_releases_holds_together_with_a_delta_list_from_the_same_second() {
+    let (complete, amending) = (list(0, 20, &[], &[2]), delta(20, &[], &[3], &[]));
+    let before = stored(&[list(0, 10, &[], &[1, 2]), amending.clone()]);
+    let both = [complete.clone(), amending.clone()];
+    // The hold of the delta list may be later than the complete list, so neither list releases anything alone.
+    let apart = before.merged(&[complete], true, 0).merged(&[amending], true, 0);
+    assert_eq!(rejected(&apart), [1, 2, 3]);
+    for state in [before, apart] {
+        assert_eq!(rejected(&state.merged(&both, true, 0)), [2, 3]);
+    }
+}
+
 const MINUTE: i64 = 60;
 const HOUR: i64 = 3600;
 const DAY: i64 = 86_400;
