@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -138,7 +138,16 @@ fn available_below(root: &Path) -> u64 {
 
 /// Whether the system reports the memory of this process. Otherwise it counts as 0.
 pub fn is_measurable() -> bool {
-    process_bytes(Path::new("/")).is_some()
+    static WAS_MEASURED: AtomicBool = AtomicBool::new(false);
+    is_measurable_below(Path::new("/"), &WAS_MEASURED)
+}
+
+/// Remembers only a success, because a read also fails while the process has no file descriptor left.
+fn is_measurable_below(root: &Path, was_measured: &AtomicBool) -> bool {
+    if !was_measured.load(Ordering::Relaxed) && process_bytes(root).is_some() {
+        was_measured.store(true, Ordering::Relaxed);
+    }
+    was_measured.load(Ordering::Relaxed)
 }
 
 /// The process's anonymous memory. A sandbox such as gVisor does not report that, so the lowest upper bound stands in:
@@ -300,6 +309,15 @@ mod tests {
             let root = machine("0::/\n", &[("memory.max", limit), ("memory.stat", "anon 100\n")]);
             assert_eq!(available_below(root.path()), available);
         }
+    }
+
+    /// Each request for the warnings read the process's status again.
+    #[test]
+    fn the_check_for_measurable_memory_is_repeated_only_until_it_succeeds() {
+        let (empty, usual) = (tempfile::tempdir().unwrap(), machine("0::/\n", &[]));
+        let was_measured = AtomicBool::new(false);
+        let results = [&empty, &usual, &empty].map(|root| is_measurable_below(root.path(), &was_measured));
+        assert_eq!(results, [false, true, true]);
     }
 
     #[test]
