@@ -2298,7 +2298,7 @@ pub struct Output {
     pub age_max_s: u32,
     #[prost(bool, tag = "11")]
     pub is_paused: bool,
-    /// Whether a restore has paused the output. Only in snapshots, from format 11 on.
+    /// Whether a restore has paused the output. Set only in snapshots, in any format.
     #[prost(bool, tag = "330")]
     pub is_paused_by_restore: bool,
     #[prost(bool, tag = "12")]

@@ -239,8 +239,7 @@ fn note_paused_outputs(content: &RestoredContent) {
     if content.active_outputs.is_empty() {
         return;
     }
-    let which = if content.has_pause_reasons { "--all`" } else { "NAME` for each" };
-    note(&format!("these outputs are paused until you run `rookery output resume {which}:"));
+    note("these outputs are paused until you run `rookery output resume --all`:");
     content.active_outputs.iter().for_each(|output| note(&format!("  {output}")));
 }
 

@@ -39,7 +39,7 @@ pub struct Output {
     pub stated_limits: StatedLimits,
     /// A paused output still queues messages.
     pub is_paused: bool,
-    /// Whether a restore has paused the output, and no operator has paused or resumed it since. From format 11 on.
+    /// Whether a restore has paused the output, and no operator has paused or resumed it since.
     pub is_paused_by_restore: bool,
     /// Whether a global administrator set the target. Only then may the target have a private address.
     pub is_trusted: bool,

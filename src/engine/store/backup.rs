@@ -238,8 +238,6 @@ pub struct RestoredContent {
     pub counts: (usize, usize, usize),
     /// The outputs that connect to another system and were not paused in the backup, each as `FOLDER/OWNER/NAME`.
     pub active_outputs: Vec<String>,
-    /// Whether the restored cluster knows which outputs the restore has paused.
-    pub has_pause_reasons: bool,
     /// Whether the backup includes sessions and queues.
     pub has_queues: bool,
 }
@@ -255,12 +253,7 @@ impl RestoredContent {
                 };
                 format!("{folder}/{owner}/{}", output.name)
             });
-        Self {
-            counts: catalog.counts(),
-            active_outputs: active.collect(),
-            has_pause_reasons: false,
-            has_queues,
-        }
+        Self { counts: catalog.counts(), active_outputs: active.collect(), has_queues }
     }
 }
 
@@ -290,7 +283,6 @@ pub fn restore(
         let (catalog, format) = read_catalog(body, formats)?;
         content = RestoredContent::of(&catalog, queues.is_some());
         let catalog = if pauses_outputs { catalog.with_outputs_paused(is_external) } else { catalog };
-        content.has_pause_reasons = catalog.outputs().any(|output| output.is_paused_by_restore);
         // A restore drops last wills, whose connections ended long ago, pauses rollouts and restarts silence timers.
         let is_changed = (pauses_outputs && !content.active_outputs.is_empty())
             || catalog.has_wills()

@@ -97,7 +97,17 @@ pub(super) fn is_agreed_index(previous: u64, catalog: &Catalog) -> bool {
 /// SHA-256 over the catalog's records, equal on all nodes that have applied the same commands. Takes linear time, so
 /// call it on a clone rather than under the lock.
 pub(super) fn state_hash(catalog: &Catalog) -> [u8; 32] {
-    hash_of(catalog.records())
+    hash_of(catalog.records().map(without_pause_reason))
+}
+
+/// A node of format 10 drops the reason when it reads a restored snapshot. No command depends on the reason.
+fn without_pause_reason(mut record: Record) -> Record {
+    if let Record::Output(output) = &mut record
+        && output.is_paused_by_restore
+    {
+        Arc::make_mut(output).is_paused_by_restore = false;
+    }
+    record
 }
 
 pub(super) fn hash_of(records: impl Iterator<Item = Record>) -> [u8; 32] {

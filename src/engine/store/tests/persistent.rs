@@ -31,7 +31,7 @@ use crate::domain::session::{SessionId, Will};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
-use crate::store::hashing::state_hash;
+use crate::store::hashing::{hash_of, state_hash};
 use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
 use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreOptions, backup, wire};
@@ -109,6 +109,27 @@ pub(super) fn output() -> Arc<Output> {
         definition: "{}".into(),
         secrets: [("password".into(), "sealed".into())].into(),
     })
+}
+
+/// The restore of a format 10 backup did not record why it had paused an output, so `resume --all` skipped it.
+#[test]
+fn a_restore_records_its_pauses_in_format_10_without_changing_the_state_hash() {
+    let mut catalog = sample::state();
+    let put = OutputChange::Put { output: output(), partitions: 2 };
+    catalog.apply(200, Command::ChangeOutput(put), &mut Vec::new()).unwrap();
+    let mut snapshot = Vec::new();
+    wire::write_snapshot(&catalog.with_outputs_paused(|_| true), 10, &mut snapshot).unwrap();
+    let (restored, _) = wire::read_snapshot(&mut &snapshot[..], FORMATS.newest()).unwrap();
+    assert!(restored.output_of_queue(output().id).unwrap().is_paused_by_restore);
+
+    // What a node of format 10 reads.
+    let records = restored.records().map(|record| match record {
+        Record::Output(_) => {
+            Record::Output(Arc::new(Output { is_paused: true, ..Arc::unwrap_or_clone(output()) }))
+        }
+        other => other,
+    });
+    assert_eq!(state_hash(&restored), hash_of(records));
 }
 
 /// The commands for persistent sessions. Applied to the sample state, they create every related kind of record.

@@ -36,14 +36,14 @@ impl Catalog {
     }
 
     /// A copy in which the running outputs that `selects` accepts are paused, because the original cluster may still
-    /// be running. A snapshot before format 11 cannot store the reason.
+    /// be running.
     #[must_use]
     pub fn with_outputs_paused(&self, selects: impl Fn(&Output) -> bool) -> Self {
-        let (mut paused, is_paused_by_restore) = (self.clone(), self.format >= 11);
+        let mut paused = self.clone();
         for output in self.outputs().filter(|output| !output.is_paused && selects(output)) {
             paused.outputs.insert(Arc::new(Output {
                 is_paused: true,
-                is_paused_by_restore,
+                is_paused_by_restore: true,
                 ..Output::clone(output)
             }));
         }
