@@ -41,7 +41,7 @@ pub(super) const PAGE_KEY: u8 = b'm';
 const REFERENCES_KEY: u8 = b'u';
 pub(super) const SHARED_KEY: u8 = b's';
 const REFERENCE_COUNT_KEY: u8 = b'c';
-const UNRELEASED_KEY: u8 = b'r';
+pub(super) const UNRELEASED_KEY: u8 = b'r';
 
 /// A page ends when it reaches this size or this number of messages.
 const PAGE_BYTES: Threshold = Threshold::new(16 * 1024, 512);

@@ -11,6 +11,7 @@
 //! `ROOKERY_SIMULATION_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one.
 
 mod checker;
+mod checkpoints;
 mod clients;
 mod connection;
 mod consumer;
