@@ -277,6 +277,13 @@ def only_a_global_admin_undoes_a_revocation(stage):
     fleet.node.run(*add, "--crl-file", ca.crl(stolen, imported))
     fleet.node.run("registry", "delete", "depot")
 
+    # An editor could not apply an export with a removed CA's CRLs, although the cluster still had them.
+    parts, editor = fleet.node.json("export")["registries"][0]["revocations"], fleet.node.token("--role", "editor")
+    for further, code in (({"revoked_serial_numbers": ["07"]}, 1), ({"locked_out": True}, 1), ({}, 0)):
+        rebuilt = json.dumps({"registries": [{"name": "rebuilt", "revocations": [parts[0] | further]}]})
+        said = fleet.node.run("apply", "-f", stage.file("rebuilt.json", rebuilt), code=code, token=editor)
+        same("all folders" in said, code == 1)
+
     fleet.registry["devices"].append({"name": "imported", "certificates": [{"pem": imported.pem}]})
     fleet.change("--restore-revoked")
     check_refused(fleet, imported, REVOKED)

@@ -234,7 +234,10 @@ impl ListedRevocations {
         }
         // They are not signed, and a CRL rejects certificates in every folder.
         if !is_global_admin {
-            return Err(ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS));
+            return match self.are_in_force(&view) {
+                true => Ok(Vec::new()),
+                false => Err(ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS)),
+            };
         }
         let mut details = Vec::new();
         let ProvisioningBlocks { certificates, names, .. } = &self.blocks;
@@ -261,6 +264,15 @@ impl ListedRevocations {
         Ok(details)
     }
 
+    /// Whether the put needs none of the revocations, because the cluster has them: CRLs outlive their registry.
+    fn are_in_force(&self, catalog: &Catalog) -> bool {
+        let ProvisioningBlocks { certificates, names, dates } = &self.blocks;
+        let is_stored = |(key, crls): (&[u8; 32], &ListedCrls)| {
+            catalog.revocations().of_key(key).is_some_and(|stored| crls.are_part_of(stored))
+        };
+        certificates.is_empty() && names.is_empty() && dates.is_empty() && self.crls.iter().all(is_stored)
+    }
+
     fn block_batches(&self) -> Vec<ProvisioningBlocks> {
         let certificates = self.blocks.certificates.chunks(VALUES_MAX);
         let names = self.blocks.names.chunks(VALUES_MAX);
@@ -274,6 +286,19 @@ impl ListedRevocations {
 }
 
 impl ListedCrls {
+    /// Whether `stored` already rejects every certificate that these lists, their lock-out and their link reject.
+    fn are_part_of(&self, stored: &IssuerRevocations) -> bool {
+        let IssuerRevocations { issuer, revocations, .. } = stored;
+        let is_stored = |list: &RevocationList| {
+            list.revoked.iter().all(|it| revocations.rejects_where(*it, |_| false))
+                && list.held.iter().all(|it| revocations.rejects(*it))
+        };
+        self.subjects.iter().all(|it| issuer.subjects.contains(it))
+            && (issuer.is_locked_out || !self.is_locked_out)
+            && self.continues.is_none_or(|key| issuer.ancestry == Ancestry::Continues(key))
+            && self.lists.iter().all(is_stored)
+    }
+
     /// Merges the lists into what is stored for the CA's key, like uploaded CRLs.
     async fn store(
         &self,
