@@ -6,7 +6,7 @@ use std::path::Path as FilePath;
 
 use rookery_engine::domain::rollout::spec::FILE_BYTES_MAX;
 use rookery_engine::input::document::{self, TextEncoding};
-use serde_json::value::RawValue;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value as Json, json};
 
 use crate::error::CliError;
@@ -82,7 +82,7 @@ impl RolloutFile {
     fn parse(file_name: &str, text: &str) -> Result<Self, CliError> {
         let mut this = Self::default();
         let file = this.errors.open(file_name.to_owned());
-        let is_json = serde_json::from_str::<&RawValue>(text).is_ok();
+        let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
         let mut documents = match is_json {
             true => json_tree::read(text, file, &mut this.errors).into_iter().collect(),
             false => yaml::read(text, file, &mut this.errors),
@@ -240,7 +240,7 @@ fn is_null_at(location: Location, lines: &[&str]) -> bool {
 fn json_text(node: Node, path: &Path<'_>, errors: &mut FileErrors) -> String {
     let is_number = |word: &str| {
         word.starts_with(|first: char| first == '-' || first.is_ascii_digit())
-            && serde_json::from_str::<&RawValue>(word).is_ok()
+            && serde_json::from_str::<IgnoredAny>(word).is_ok()
     };
     match &node.content {
         Content::Nothing => "null".to_owned(),

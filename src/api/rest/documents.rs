@@ -1,10 +1,11 @@
 //! Converts the twins, patches and alarm fields that are JSON strings in gRPC but embedded JSON in REST. They are
 //! handled as raw text, so numbers keep their precision.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
-use serde_json::value::{RawValue, to_raw_value};
+use rookery_engine::domain::json_text;
 
 const DOCUMENTS: [&str; 7] = [
     "rookery.devices.v1.Alarm.fields",
@@ -32,36 +33,38 @@ pub fn has_documents(message: &MessageDescriptor) -> bool {
 /// Turns the documents in a request body into strings. `None` if the message type has no documents, or the body is not
 /// a JSON object.
 pub fn quoted(message: &MessageDescriptor, json: &str) -> Option<String> {
-    changed(message, json, &|document| to_raw_value(document.get()).ok())
+    changed(message, json, &|document| serde_json::to_string(document).ok())
 }
 
 /// Turns the document strings in a response into embedded JSON.
 pub fn unquoted(message: &MessageDescriptor, json: &str) -> Option<String> {
-    changed(message, json, &|text| RawValue::from_string(serde_json::from_str(text.get()).ok()?).ok())
+    changed(message, json, &|text| {
+        let document: String = serde_json::from_str(text).ok()?;
+        json_text::checked(&document).ok().map(str::to_owned)
+    })
 }
 
 fn changed(
     message: &MessageDescriptor,
     json: &str,
-    change: &dyn Fn(&RawValue) -> Option<Box<RawValue>>,
+    change: &dyn Fn(&str) -> Option<String>,
 ) -> Option<String> {
-    let mut fields: BTreeMap<String, Box<RawValue>> =
-        has_documents(message).then(|| serde_json::from_str(json).ok())??;
+    let members = has_documents(message).then(|| json_text::members(json).ok())??;
+    let mut fields: BTreeMap<String, Cow<'_, str>> =
+        members.into_iter().map(|(key, value)| (key, Cow::Borrowed(value))).collect();
     for field in message.fields() {
         let Some(value) = fields.get_mut(field.json_name()) else { continue };
         if is_document(&field) {
-            *value = change(value)?;
+            *value = Cow::Owned(change(value)?);
         } else if let Some(inner) = field.kind().as_message().filter(|inner| has_documents(inner)) {
             // A value of the wrong type stays as it is, so that the parser reports it.
-            let nested = |raw: &RawValue| {
-                let text = changed(inner, raw.get(), change);
-                text.and_then(|text| RawValue::from_string(text).ok()).unwrap_or_else(|| raw.to_owned())
-            };
-            *value = match serde_json::from_str::<Vec<&RawValue>>(value.get()) {
-                Ok(items) => to_raw_value(&items.into_iter().map(nested).collect::<Vec<_>>()).ok()?,
+            let nested = |text: &str| changed(inner, text, change).unwrap_or_else(|| text.to_owned());
+            let text = match json_text::items(value) {
+                Ok(items) => format!("[{}]", items.into_iter().map(nested).collect::<Vec<_>>().join(",")),
                 Err(_) => nested(value),
             };
+            *value = Cow::Owned(text);
         }
     }
-    serde_json::to_string(&fields).ok()
+    Some(json_text::object(fields))
 }

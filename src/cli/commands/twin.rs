@@ -6,11 +6,11 @@ use std::path::Path;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
+use rookery_engine::domain::json_text;
 use rookery_engine::input::document as text_file;
 use rookery_proto::rookery::devices::v1::Twin;
 use rookery_proto::rookery::fleet::v1::DeviceSummary;
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use super::CommandContext;
 use crate::arguments::Format;
@@ -99,8 +99,8 @@ fn config(arguments: &SetTwin, json: Option<&str>) -> Result<String, CliError> {
             .to_string(),
     };
     let rule = r#"the config must be a JSON object such as '{"interval": 30}'"#;
-    match serde_json::from_str::<&RawValue>(&text) {
-        Ok(raw) if raw.get().starts_with('{') => Ok(raw.get().to_owned()),
+    match json_text::checked(&text) {
+        Ok(config) if config.starts_with('{') => Ok(config.to_owned()),
         Ok(_) => Err(CliError::NotDone(rule.to_owned())),
         Err(error) => Err(CliError::NotDone(format!("{rule}: {error}"))),
     }

@@ -1,7 +1,6 @@
 //! Parses JSON from users and devices, such as twins, without rounding its numbers.
 
-use std::collections::BTreeMap;
-
+use rookery_engine::domain::json_text;
 use serde_json::value::RawValue;
 
 use super::value::Value;
@@ -15,25 +14,26 @@ pub fn parse(text: &str) -> Result<Value, CliError> {
     if text.is_empty() {
         return Ok(Value::Null);
     }
-    let raw = serde_json::from_str(text).map_err(|error| CliError::Answer(error.to_string()))?;
-    Ok(tree(raw, 0))
+    let text = json_text::checked(text).map_err(|error| CliError::Answer(error.to_string()))?;
+    Ok(tree(text, 0))
 }
 
-fn tree(raw: &RawValue, depth: usize) -> Value {
-    let text = raw.get();
+fn tree(text: &str, depth: usize) -> Value {
     let parsed = match text.as_bytes().first() {
-        Some(b'{') if depth < DEPTH_MAX => {
-            serde_json::from_str::<BTreeMap<String, &RawValue>>(text).ok().map(|fields| {
-                Value::Object(fields.into_iter().map(|(key, raw)| (key, tree(raw, depth + 1))).collect())
-            })
-        }
-        Some(b'[') if depth < DEPTH_MAX => serde_json::from_str::<Vec<&RawValue>>(text)
+        Some(b'{') if depth < DEPTH_MAX => json_text::members(text).ok().map(|fields| {
+            Value::Object(fields.into_iter().map(|(key, raw)| (key, tree(raw, depth + 1))).collect())
+        }),
+        Some(b'[') if depth < DEPTH_MAX => json_text::items(text)
             .ok()
             .map(|values| Value::List(values.into_iter().map(|raw| tree(raw, depth + 1)).collect())),
         Some(b'"' | b't' | b'f' | b'n') => serde_json::from_str(text).ok(),
         _ => None,
     };
-    parsed.unwrap_or_else(|| Value::Verbatim(text.to_owned()))
+    // Only what `RawValue` accepts can be printed verbatim.
+    parsed.unwrap_or_else(|| match serde_json::from_str::<&RawValue>(text) {
+        Ok(_) => Value::Verbatim(text.to_owned()),
+        Err(_) => Value::Text(text.to_owned()),
+    })
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use rookery_engine::domain::json_scanner::is_common_json;
+use rookery_engine::domain::json_text;
 use rookery_engine::domain::principal::{Principal, SpaceId};
 use serde::Serialize;
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use super::subject::{ReceiverProperties, RenderedMessage, device_of, user_properties};
 use crate::decode::{PayloadDecoder, Undecodable};
@@ -68,7 +68,7 @@ fn append(record: &mut Vec<u8>, value: &impl Serialize) {
 fn is_json(subject: &RenderedMessage<'_>, text: &str) -> bool {
     (matches!(subject.decoder, PayloadDecoder::Json) && is_common_json(text))
         || (!matches!(subject.decoded(), Err(Undecodable::Malformed { .. }))
-            && serde_json::from_str::<&RawValue>(&text.replace(['\n', '\r'], " ")).is_ok())
+            && json_text::checked(&text.replace(['\n', '\r'], " ")).is_ok())
 }
 
 /// `replacement` is JSON that stands in for the payload: an item of `each`, or the decoded payload.

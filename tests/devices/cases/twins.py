@@ -69,6 +69,9 @@ def difference(stage):
     empty = fleet.twin()
     same((empty["config"], empty["state"], version(empty), empty["inSync"]), (None, None, 0, True))
     same(fleet.patch({"a": 1})["difference"], {"a": 1})
+    # A key that the JSON library reserves was rejected in a request, and turned a response's documents into strings.
+    reserved = {"a": {"$serde_json::private::RawValue": "1"}}
+    same([fleet.patch(reserved)["config"], fleet.node.json("twin", "get", "d1")["config"]], [reserved, reserved])
     for config, state, expected in DIFFERENCES:
         fleet.patch(config, replace=True)
         fleet.report(state)

@@ -1,7 +1,6 @@
 //! Reads and writes the JSON of twin documents.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 
@@ -9,19 +8,22 @@ use serde_json::value::RawValue;
 
 use super::{TwinDocument, TwinError, TwinNode, TwinObject, TwinValue};
 use crate::domain::json_scanner::{DEPTH_MAX, JsonScanner, unescaped_length};
+use crate::domain::json_text;
 
 impl<'a, T: Deref<Target = str> + From<Cow<'a, str>>> TwinObject<T> {
     pub(super) fn read(bytes: &'a [u8]) -> Result<Self, TwinError> {
         if bytes.ends_with(b"\0") {
             return Err(TwinError::TrailingNul);
         }
-        let scanned = str::from_utf8(bytes)
-            .ok()
-            .map(JsonScanner::new)
-            .and_then(|mut scanner| TwinNode::scan(&mut scanner).filter(|_| scanner.peek().is_none()));
-        let value = match scanned {
+        let text = match str::from_utf8(bytes) {
+            Ok(text) => text,
+            // The parser says where the invalid byte is.
+            Err(_) => serde_json::from_slice::<&RawValue>(bytes)?.get(),
+        };
+        let mut scanner = JsonScanner::new(text);
+        let value = match TwinNode::scan(&mut scanner).filter(|_| scanner.peek().is_none()) {
             Some(value) => value,
-            None => TwinNode::read_by_level(serde_json::from_slice(bytes)?, 0)?,
+            None => TwinNode::read_by_level(json_text::checked(text)?, 0)?,
         };
         match value {
             TwinNode::Object(document) => Ok(document),
@@ -61,17 +63,17 @@ impl<'a, T: Deref<Target = str> + From<Cow<'a, str>>> TwinNode<T> {
     }
 
     /// Reads what the scanner declines, or finds its error. Parses each byte once for each level of nesting.
-    fn read_by_level(raw: &'a RawValue, depth: usize) -> Result<Self, TwinError> {
-        let (text, inner) = (raw.get(), |raw| Self::read_by_level(raw, depth + 1));
+    fn read_by_level(text: &'a str, depth: usize) -> Result<Self, TwinError> {
+        let inner = |text: &'a str| Self::read_by_level(text, depth + 1);
         Ok(match text.as_bytes().first() {
             Some(b'{' | b'[') if depth >= DEPTH_MAX => return Err(TwinError::TooDeep),
             Some(b'{') => {
-                let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter();
+                let entries = json_text::members(text)?.into_iter();
                 let entries = entries.map(|(key, value)| Ok((T::from(Cow::Owned(key)), inner(value)?)));
                 Self::Object(TwinObject(entries.collect::<Result<_, TwinError>>()?))
             }
             Some(b'[') => {
-                let items = serde_json::from_str::<Vec<&RawValue>>(text)?;
+                let items = json_text::items(text)?;
                 Self::List(items.into_iter().map(inner).collect::<Result<_, _>>()?)
             }
             _ => Self::Scalar(T::from(Cow::Borrowed(text))),

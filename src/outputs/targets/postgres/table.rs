@@ -1,11 +1,10 @@
 //! The user's table: the statement that inserts into it, and the JSON that this statement takes.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_engine::domain::hex;
-use serde_json::value::{RawValue, to_raw_value};
+use rookery_engine::domain::{hex, json_text};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
@@ -124,12 +123,12 @@ impl TableLayout {
         if converted == 0 {
             return None;
         }
-        // Raw values keep the digits of numbers.
-        let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(&record.body).ok()?;
-        for (_, value) in fields.values_mut().enumerate().filter(|(bit, _)| converted >> bit & 1 == 1) {
-            let bytes = STANDARD.decode(value.get().trim_matches('"')).ok()?;
-            *value = to_raw_value(&format!("\\x{}", hex::encode(&bytes))).ok()?;
+        let members = json_text::members(str::from_utf8(&record.body).ok()?).ok()?;
+        let mut fields = Vec::from_iter(members.into_iter().map(|(key, value)| (key, Cow::Borrowed(value))));
+        for (_, (_, value)) in fields.iter_mut().enumerate().filter(|(bit, _)| converted >> bit & 1 == 1) {
+            let bytes = STANDARD.decode(value.trim_matches('"')).ok()?;
+            *value = Cow::Owned(format!(r#""\\x{}""#, hex::encode(&bytes)));
         }
-        serde_json::to_string(&fields).ok()
+        Some(json_text::object(fields))
     }
 }
