@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
-use serde_json::{Error, Value};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde_json::{Deserializer, Error, Value};
 
 /// One value, without the whitespace around it.
 ///
@@ -21,10 +21,11 @@ pub fn checked(text: &str) -> Result<&str, Error> {
 /// # Errors
 /// If the text is not a JSON object.
 pub fn members(text: &str) -> Result<BTreeMap<String, &str>, Error> {
-    serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text)?;
-    let parts = parts(text);
-    let pairs = parts.as_chunks::<2>().0.iter();
-    pairs.map(|&[key, value]| serde_json::from_str::<String>(key).map(|key| (key, value))).collect()
+    let members = parts(text, ['{', '}'], &[':', ',']).and_then(|parts| {
+        let pairs = parts.as_chunks::<2>().0.iter();
+        pairs.map(|&[key, value]| Some((serde_json::from_str(key).ok()?, value))).collect()
+    });
+    members.ok_or_else(|| error_of::<BTreeMap<String, IgnoredAny>>(text))
 }
 
 /// The text of each item of a list.
@@ -32,7 +33,7 @@ pub fn members(text: &str) -> Result<BTreeMap<String, &str>, Error> {
 /// # Errors
 /// If the text is not a JSON list.
 pub fn items(text: &str) -> Result<Vec<&str>, Error> {
-    serde_json::from_str::<Vec<IgnoredAny>>(text).map(|_| parts(text))
+    parts(text, ['[', ']'], &[',']).ok_or_else(|| error_of::<Vec<IgnoredAny>>(text))
 }
 
 /// Writes an object whose values are JSON already.
@@ -45,32 +46,26 @@ pub fn object<T: AsRef<str>>(members: impl IntoIterator<Item = (String, T)>) -> 
     json + "}"
 }
 
-/// What lies between the commas and colons of a valid object or list.
-fn parts(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
-    let mut bytes = text.bytes().enumerate();
-    while let Some((position, byte)) = bytes.next() {
-        if depth == 1 && matches!(byte, b',' | b':' | b'}' | b']') {
-            parts.extend(Some(text[start..position].trim_ascii()).filter(|part| !part.is_empty()));
+/// The parser's own error, which says where the text is wrong.
+fn error_of<T: DeserializeOwned>(text: &str) -> Error {
+    serde_json::from_str::<T>(text).err().unwrap_or_else(|| Error::custom("invalid JSON"))
+}
+
+/// The values between two brackets, if the `separators` alternate between them.
+fn parts<'a>(text: &'a str, [open, close]: [char; 2], separators: &[char]) -> Option<Vec<&'a str>> {
+    let mut rest = text.trim_ascii().strip_prefix(open)?.strip_suffix(close)?.trim_ascii();
+    let mut parts = Vec::new();
+    while !rest.is_empty() {
+        if let Some(previous) = parts.len().checked_sub(1) {
+            rest = rest.strip_prefix(separators[previous % separators.len()])?;
         }
-        if depth == 0 || (depth == 1 && matches!(byte, b',' | b':')) {
-            start = position + 1;
-        }
-        match byte {
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth -= 1,
-            b'"' => {
-                let mut is_escaped = false;
-                bytes.find(|&(_, byte)| {
-                    let is_end = byte == b'"' && !is_escaped;
-                    is_escaped = byte == b'\\' && !is_escaped;
-                    is_end
-                });
-            }
-            _ => {}
-        }
+        let mut values = Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let (value, tail) = rest.split_at(values.byte_offset());
+        parts.push(value.trim_ascii());
+        rest = tail.trim_ascii();
     }
-    parts
+    parts.len().is_multiple_of(separators.len()).then_some(parts)
 }
 
 #[cfg(test)]
@@ -94,5 +89,7 @@ mod tests {
         assert_eq!(object(members(r#"{"b" : 1, "\u0061":"", "b":2}"#).unwrap()), r#"{"a":"","b":2}"#);
         assert!(items("[ ]").unwrap().is_empty() && members("{ }").unwrap().is_empty());
         assert!(items("{}").is_err() && members("[]").is_err() && checked("1 2").is_err());
+        assert!(["[1,]", "[1 2]", "[1:2]", "[1],[2]"].iter().all(|it| items(it).is_err()));
+        assert!([r#"{"a"}"#, r#"{"a":1,}"#, "{1:2}"].iter().all(|it| members(it).is_err()));
     }
 }
