@@ -60,7 +60,7 @@ pub enum PartitionCommand {
     AcknowledgeLoss,
     /// Compare the replicas of each partition, and rebuild any replica that differs from the majority
     #[command(after_help = "\
-Each node reads all its queued messages, at up to 20 MiB/s. The command fails if replicas differ or cannot be compared.")]
+Each node reads all its queued messages, at about 10 MiB/s. The command fails if replicas differ or cannot be compared.")]
     Verify {
         /// Seconds to wait for the results; the comparison continues after that
         #[arg(long, value_name = "SECONDS", default_value_t = 3600)]

@@ -124,7 +124,7 @@ pub(super) fn report_anonymous(
     if !has_addresses {
         entries.push(
             "only mosquitto.conf says whether and where such clients could connect: import with `--conf`, or turn \
-             anonymous access on yourself (docs/security/authentication.md)"
+             anonymous access on yourself (docs/security/anonymous.md)"
                 .to_owned(),
         );
     }
