@@ -96,6 +96,10 @@ impl Drop for CongestionGuard {
 }
 
 impl CongestedNodes {
+    pub fn contains(&self, node_id: Option<u64>) -> bool {
+        self.0.contains(&node_id)
+    }
+
     /// Whether a message on `route` would join a backlog. The subscribers on `direct_shard` get it without an inbox.
     /// A shared subscription counts only if all its members are on congested nodes.
     pub fn are_on(&self, route: &Route, direct_shard: Option<u16>) -> bool {

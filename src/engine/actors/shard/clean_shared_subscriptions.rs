@@ -62,6 +62,7 @@ impl CleanSharedSubscriptions<'_> {
     }
 
     /// The first member from `first` on that has room or, failing that, the first member that can buffer the message.
+    /// Members on a node where the tenant is congested come last, because publishers pause only if there is no other.
     #[inline]
     fn choose(
         &mut self,
@@ -74,7 +75,7 @@ impl CleanSharedSubscriptions<'_> {
         // The publisher has already waited for room on the link, and a passed-on message is already in memory. But
         // nothing slows the sender of passed-on messages, so those with QoS 0 keep to the link's limit.
         let may_exceed_link = assigned.hops > 0 && message.qos != QoS::AtMostOnce;
-        let mut busy = None;
+        let (mut busy, mut congested) = (None, None);
         for (position, member) in group.from(first) {
             let room = match member.node_id.map(|node_id| self.shard.nodes.state(node_id)) {
                 Some((true, true)) => Room::Now,
@@ -87,11 +88,15 @@ impl CleanSharedSubscriptions<'_> {
                 None => Room::Never,
             };
             match room {
+                Room::Never => {}
+                _ if self.shard.paused_tenants.is_congested_on(self.shard.sender.tenant, member.node_id) => {
+                    congested = congested.or(Some((position, Room::Later)));
+                }
                 Room::Now => return Some((position, room)),
                 Room::Later => busy = busy.or(Some((position, room))),
-                Room::Never => {}
             }
         }
+        let busy = busy.or(congested);
         let is_lost = busy.is_none() && message.qos != QoS::AtMostOnce;
         self.shard.handle().counters.group_messages_dropped.add(is_lost.into());
         busy
@@ -283,5 +288,39 @@ impl CleanSharedSubscriptions<'_> {
         self.shard.handle().counters.group_messages_passed_on.add(u64::from(Some(position) != before));
         self.send_to_member(&group.members[position], room, assigned, None);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::address::slot::OutboxSlot;
+    use crate::actors::shard::memory_tests::SmallNode;
+    use crate::actors::space::traffic::TenantKey;
+    use crate::domain::id::BrokerId;
+    use crate::domain::principal::Principal;
+
+    /// A node that had paused the tenant still got its members' share, because publishers wait only for all members.
+    #[tokio::test]
+    async fn members_on_a_congested_node_come_last() {
+        let member = |node_id| ConnectedMember {
+            node_id: Some(node_id),
+            slot: OutboxSlot { shard: 0, index: 0, generation: 0 },
+            epoch: 1,
+            version: Version::V5,
+            options: SubscriptionOptions::new(QoS::AtLeastOnce, 0, None).unwrap(),
+        };
+        let principal = Principal::Broker(BrokerId::new("b"));
+        let group = LiveSharedSubscription::without_queue(principal, vec![member(2), member(3)]);
+        let message = OutgoingMessage::new(b"", Properties::EMPTY, QoS::AtLeastOnce);
+        let assigned = AssignedMessage { group: group.id, hops: 0, name: "a", message: &message };
+        let mut node = SmallNode::new();
+        let mut choose_after_report_of = |node_id| {
+            node.shard.nodes.shared().congestion.note_report(node_id, vec![TenantKey::default()]);
+            node.shard.refresh_nodes();
+            node.shard.clean_shared_subscriptions().choose(&group, 0, &assigned)
+        };
+        assert_eq!(choose_after_report_of(2), Some((1, Room::Now)));
+        assert_eq!(choose_after_report_of(3), Some((0, Room::Later)));
     }
 }

@@ -31,6 +31,12 @@ impl PausedTenants {
         !self.0.is_empty() && self.0.contains_key(&tenant)
     }
 
+    /// Whether the tenant is congested on a node. `None` stands for this node.
+    #[inline]
+    pub(super) fn is_congested_on(&self, tenant: TenantKey, node_id: Option<u64>) -> bool {
+        !self.0.is_empty() && self.0.get(&tenant).is_some_and(|it| it.nodes.contains(node_id))
+    }
+
     /// Whether a message of `bytes` may be sent. If not, the publisher counts as paused.
     pub(super) fn admit(
         &mut self,

@@ -59,6 +59,12 @@ impl LiveSharedSubscription {
         &self.members[turn % self.members.len()]
     }
 
+    #[cfg(test)]
+    pub fn without_queue(principal: Principal, members: Vec<ConnectedMember>) -> Self {
+        let (labels, turn) = (LabelSource::default(), AtomicUsize::new(0));
+        Self { id: QueueId(1), principal, labels, partitions: 0, members, turn }
+    }
+
     fn new(group: &SharedSubscription, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
         let member = |id: &SessionId| {
             let connection = catalog.connection(catalog.connection_of(*id).unwrap_or(*id))?;
