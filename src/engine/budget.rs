@@ -104,6 +104,11 @@ impl MemoryBudget {
         usize::try_from(self.credit.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
+    /// The bytes that were spent beyond the credit since the last measurement.
+    pub fn overdraft(&self) -> usize {
+        usize::try_from(self.credit.load(Ordering::Relaxed).saturating_neg()).unwrap_or(0)
+    }
+
     /// Spends credit, even if there is none left.
     pub fn charge(&self, bytes: usize) {
         let bytes = signed(bytes);

@@ -120,6 +120,8 @@ impl NodeCensus {
             spare_credit_bytes: spare_bytes.div_ceil(shard_count),
             heavy_tenants: Arc::new(heavy_tenants),
             arrears_bytes_max: memory.arrears_bytes_max() / shards.len(),
+            overdraft_bytes_max: memory.overdraft_bytes_max(),
+            link_window_bytes: memory.link_window_bytes(),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
             read_ahead: Vec::new(),

@@ -34,13 +34,17 @@ struct PoolUsage {
     by_space: HashMap<SpaceId, usize>,
     /// The lower limit of the node while memory is scarce.
     scarce_bytes_max: Option<usize>,
+    /// The total that is allowed until the next measurement, because reading ahead does not wait for credit.
+    measured_bytes_max: Option<usize>,
 }
 
 impl ReadAheadPool {
     /// Adapts the limit to a measurement.
     pub fn fit_into(&self, memory: MemoryUse) {
         let bytes_max = memory.prefetch_bytes_max().map(|it| it.min(NODE_BYTES_MAX as u64) as usize);
-        self.0.lock().scarce_bytes_max = bytes_max;
+        let mut usage = self.0.lock();
+        usage.scarce_bytes_max = bytes_max;
+        usage.measured_bytes_max = Some(usage.bytes.saturating_add(memory.overdraft_bytes_max()));
     }
 
     /// The bytes that all connections have read ahead.
@@ -58,7 +62,8 @@ impl ReadAheadPool {
             true => SCARCE_CONNECTION_BYTES_MAX.saturating_sub(connection_bytes),
             false => usize::MAX,
         };
-        bytes_max.saturating_sub(usage.bytes).min(of_space).min(of_connection)
+        let total_max = usage.measured_bytes_max.map_or(bytes_max, |measured| measured.min(bytes_max));
+        total_max.saturating_sub(usage.bytes).min(of_space).min(of_connection)
     }
 
     fn replace(&self, space: &SpaceId, old_bytes: usize, new_bytes: usize) {
@@ -257,6 +262,18 @@ mod tests {
         let mut light = ReadAhead::new(pool, bulk.space.clone(), 200_000);
         light.recount(200_100);
         assert_eq!((bulk.room(false), light.room(true)), (0, GUARANTEED_BYTES - 100));
+    }
+
+    /// Paused publishers could take 48 MiB of a small node before a measurement found its memory scarce.
+    #[test]
+    fn the_pool_grows_only_as_far_as_the_last_measurement_allows() {
+        let pool = Arc::<ReadAheadPool>::default();
+        let memory = MemoryUse { used_bytes: 55_000_000, limit_bytes: 100_000_000 };
+        pool.fit_into(memory);
+        let reader = reader(&pool, "a", 9_000_000);
+        assert_eq!(reader.room(false), 1_000_000);
+        pool.fit_into(memory);
+        assert_eq!(reader.room(false), 10_000_000);
     }
 
     #[test]

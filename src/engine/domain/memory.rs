@@ -44,6 +44,8 @@ const LARGE_HISTORY_PERCENT: u64 = 10;
 const RELIEVED_PERCENT: u64 = 65;
 /// This much work may always be under way, because the catalog alone can keep a node short of memory.
 const WORK_PERCENT_MIN: u64 = 3;
+/// A smaller window would slow down a link between distant nodes.
+const LINK_WINDOW_BYTES_MIN: usize = 2 << 20;
 /// The kernel's receive buffers together shrink to this.
 const RECEIVE_BUFFERS_PERCENT: u64 = 10;
 /// More frequent checkpoints would make the disk the bottleneck.
@@ -136,6 +138,12 @@ impl MemoryUse {
         room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
     }
 
+    /// How many bytes work that needs no credit may take beyond it, before it waits for the next measurement.
+    pub fn overdraft_bytes_max(self) -> usize {
+        let bytes = (self.room_for_buffers() / 2).max(self.work_bytes_min()).max(self.unmeasured_bytes_min());
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
     /// The credit for the tenants that have little under way, given only their `work`. Each of them can leave another
     /// backlog, so this ends before stored messages would be rejected.
     pub fn spare_credit_bytes(self, work: PendingWork) -> u64 {
@@ -167,6 +175,12 @@ impl MemoryUse {
     /// the credit runs out and a nearly full node.
     pub fn arrears_bytes_max(self) -> usize {
         usize::try_from(self.limit_bytes / 8).unwrap_or(usize::MAX)
+    }
+
+    /// How many bytes may be in flight to another node before publishers wait. They arrive even after that node has
+    /// paused their tenant, so those of several nodes must fit into its arrears. Nodes are assumed to be equally large.
+    pub fn link_window_bytes(self) -> usize {
+        (self.arrears_bytes_max() / 4).max(LINK_WINDOW_BYTES_MIN)
     }
 
     /// The total that stalled clients may keep while memory is low.

@@ -133,9 +133,8 @@ impl LiveSession {
         };
         let cost = fan_out_bytes(&route, packet);
         let mut is_stored = route.may_be_logged(packet.retain);
-        let needs_credit = cost > SMALL_WORK_BYTES
-            || shard.limits_small_messages(slot.into()) && self.may_delay_small(packet);
-        if needs_credit && !self.has_credit_for(shard, slot, cost) {
+        let may_lack_credit = cost > SMALL_WORK_BYTES || !shard.has_borrowed_credit();
+        if may_lack_credit && !self.has_credit_for(shard, slot, packet, cost) {
             return Flow::Later(PauseReason::Memory);
         }
         if shard.is_tenant_congested(route.tenant) && !self.passes_congestion(shard, slot, &route, packet) {
@@ -208,10 +207,19 @@ impl LiveSession {
         !packet.payload.is_empty() && !self.logged.is_forgotten()
     }
 
-    /// Whether a message that needs credit may be sent now. If not, the connection is resumed when it may. The messages
-    /// of a closing connection wait in the inboxes instead.
+    /// Whether the memory budget allows a message now. If not, the connection is resumed when it does. The messages of
+    /// a closing connection wait in the inboxes instead.
     #[inline(never)]
-    fn has_credit_for(&self, shard: &mut ShardState, slot: OutboxSlot, cost: usize) -> bool {
+    fn has_credit_for(
+        &self,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        packet: &PublishRef<'_>,
+        cost: usize,
+    ) -> bool {
+        if cost <= SMALL_WORK_BYTES {
+            return !self.may_delay_small(packet) || shard.admit_small_message(slot.into(), cost);
+        }
         self.logged.is_forgotten() || shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
     }
 

@@ -119,7 +119,7 @@ impl Forwarding {
         let _ = self.links.set(Box::new(links));
     }
 
-    /// Bytes in flight to a node above which its publishers wait.
+    /// Bytes in flight to a node above which its link is full.
     pub fn backlog_bytes_max(&self) -> usize {
         self.backlog_bytes_max
     }

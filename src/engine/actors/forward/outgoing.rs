@@ -39,6 +39,24 @@ pub struct Outgoing {
     first_serial: u64,
     /// The nodes that this shard sends to; a handful.
     nodes: Vec<NodeOutgoing>,
+    pause_limits: PauseLimits,
+}
+
+/// The bytes in flight to a node above which its publishers wait.
+#[derive(Clone, Copy)]
+struct PauseLimits {
+    connected: usize,
+    unreachable: usize,
+}
+
+impl PauseLimits {
+    fn of(self, node: &NodeOutgoing) -> usize {
+        if node.load.is_connected { self.connected } else { self.unreachable }
+    }
+
+    fn are_exceeded_by(self, node: &NodeOutgoing) -> bool {
+        node.is_full(self.of(node))
+    }
 }
 
 struct NodeOutgoing {
@@ -66,7 +84,14 @@ struct NodeOutgoing {
 
 impl Outgoing {
     pub fn new(shard: u16, shared: Arc<Forwarding>) -> Self {
-        Self { shared, first_serial: (u64::from(shard) << SHARD_SHIFT) + 1, nodes: Vec::new() }
+        let limit = shared.backlog_bytes_max();
+        let pause_limits = PauseLimits { connected: limit, unreachable: limit };
+        Self { shared, first_serial: (u64::from(shard) << SHARD_SHIFT) + 1, nodes: Vec::new(), pause_limits }
+    }
+
+    /// Pauses publishers earlier than the backlog's limit demands. Nothing is dropped or rejected earlier.
+    pub fn set_window(&mut self, bytes: usize) {
+        self.pause_limits.connected = bytes.min(self.pause_limits.unreachable);
     }
 
     /// The forwarding state of all threads.
@@ -87,10 +112,12 @@ impl Outgoing {
     /// A message with QoS 0 does not wait for a node that cannot be reached: it is dropped for that node. Any other
     /// message stays with its publisher until there is room, so the limit holds however many publishers there are.
     pub fn congested_node(&self, route: &Route, qos: QoS) -> Option<u64> {
-        let limit = self.shared.backlog_bytes_max();
+        let limits = self.pause_limits;
         let waits = |node_id: &u64| {
             let node = self.nodes.iter().find(|node| node.node_id == *node_id);
-            node.is_some_and(|node| node.is_full(limit) && (node.load.is_connected || qos != QoS::AtMostOnce))
+            node.is_some_and(|node| {
+                limits.are_exceeded_by(node) && (node.load.is_connected || qos != QoS::AtMostOnce)
+            })
         };
         // A shared subscription pauses its publishers only if all members are on congested nodes.
         let of_group = |target: &SharedSubscriptionTarget| {
@@ -207,13 +234,13 @@ impl Outgoing {
     ///
     /// They resume when half of the limit is free, so that they do not stop again at their first message.
     pub fn take_resumed(&mut self, resumed: &mut Vec<LocalSlot>) {
-        let limit = self.shared.backlog_bytes_max();
+        let limits = self.pause_limits;
         for node in &mut self.nodes {
-            if !node.is_full(limit) && node.paused.is_empty() {
+            if !limits.are_exceeded_by(node) && node.paused.is_empty() {
                 continue;
             }
             node.load = self.shared.load(node.node_id);
-            if node.load.backlog_bytes + node.chunk.len() <= limit / 2 {
+            if node.load.backlog_bytes + node.chunk.len() <= limits.of(node) / 2 {
                 resumed.append(&mut node.paused);
             }
         }
@@ -221,9 +248,11 @@ impl Outgoing {
 
     /// Whether the shard needs to know what other nodes have acknowledged.
     pub fn is_waiting(&self) -> bool {
-        let limit = self.shared.backlog_bytes_max();
         self.nodes.iter().any(|node| {
-            node.is_awaited || !node.shipped.is_empty() || !node.paused.is_empty() || node.is_full(limit)
+            node.is_awaited
+                || !node.shipped.is_empty()
+                || !node.paused.is_empty()
+                || self.pause_limits.are_exceeded_by(node)
         })
     }
 }

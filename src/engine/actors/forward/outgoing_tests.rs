@@ -231,3 +231,20 @@ fn a_node_without_a_link_is_dropped_after_its_waiters_and_can_return() {
         [message("b", QoS::AtLeastOnce, b"2"), message("a", QoS::AtLeastOnce, b"3")]
     );
 }
+
+/// A small node that had paused a tenant still received the whole backlog of the link, and shed its subscribers.
+#[test]
+fn the_window_pauses_publishers_only_for_a_connected_node_and_drops_nothing() {
+    let (links, route) = (FakeLinks::default(), route("a", &[(2, QoS::AtLeastOnce)]));
+    let mut outgoing = Outgoing::new(0, links.forwarding(LIMIT));
+    outgoing.set_window(LIMIT / 4);
+    outgoing.append(&route, &sent(b"1", QoS::AtLeastOnce), None);
+    for is_connected in [true, false] {
+        links.set_load(2, LIMIT / 2, is_connected);
+        outgoing.ship();
+        outgoing.refresh();
+        assert_eq!(outgoing.congested_node(&route, QoS::AtLeastOnce), is_connected.then_some(2));
+        assert_eq!(outgoing.state(2), (is_connected, true));
+        assert_eq!(outgoing.append(&route, &sent(b"2", QoS::AtMostOnce), None).dropped, 0);
+    }
+}

@@ -19,7 +19,7 @@ pub(super) struct Arrears {
     tenants: HashMap<TenantKey, TenantArrears>,
     /// The order in which the tenants are served.
     turns: VecDeque<TenantKey>,
-    /// Above this much memory, the largest tenants no longer wait for credit. At most [`INBOX_BYTES_MAX`].
+    /// Above this much memory in unpaid batches, the largest tenants no longer wait for credit. At most [`INBOX_BYTES_MAX`].
     pub bytes_max: usize,
 }
 
@@ -29,6 +29,8 @@ pub(super) struct TenantArrears {
     pub entries: VecDeque<ArrearsEntry>,
     /// The memory of the batches.
     pub bytes: usize,
+    /// The part of it in batches that no publisher of this node has paid for.
+    pub unpaid_bytes: usize,
     /// The credit that the remaining deliveries need.
     pub cost_bytes: usize,
     /// The credit that the tenant is waiting for, or 0.
@@ -73,6 +75,10 @@ impl Arrears {
 
     pub(super) fn bytes(&self) -> usize {
         self.tenants.values().map(|it| it.bytes).sum()
+    }
+
+    pub(super) fn unpaid_bytes(&self) -> usize {
+        self.tenants.values().map(|it| it.unpaid_bytes).sum()
     }
 
     /// The credit of the deliveries that will be made without waiting for more.
@@ -156,6 +162,7 @@ impl TenantArrears {
             }
         }
         self.bytes += bytes;
+        self.unpaid_bytes += if batch.is_paid { 0 } else { bytes };
         self.cost_bytes += batch.cost_bytes();
         self.congestion = batch.congestion.take().or(self.congestion.take());
         self.entries.push_back(ArrearsEntry::Batch(batch, bytes));

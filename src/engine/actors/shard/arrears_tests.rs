@@ -102,6 +102,7 @@ async fn a_message_that_its_publisher_has_paid_for_does_not_wait_again() {
     node.shard.handle().push(ShardBatch { is_paid: true, ..tenant.batch(5, 1000) });
     node.turn();
     assert_eq!(node.shard.paid_bytes(), 3000 * 1128);
+    node.measure(99).await;
     while node.turn() {}
     assert_eq!(node.sent_messages(), 5000);
 }
@@ -120,6 +121,38 @@ async fn full_arrears_are_delivered_without_credit() {
     while node.turn() {}
     assert!((50_000..100_000).contains(&node.shard.arrears.bytes()));
     assert!(flooding.has_received(&mut node) && !modest.has_received(&mut node));
+}
+
+/// Full arrears were delivered faster than the node measured its memory, and could shed their subscribers.
+#[tokio::test]
+async fn full_arrears_overdraw_the_credit_only_until_a_measurement_is_due() {
+    let mut node = SmallNode::new();
+    let tenant = Tenant::new(&mut node, 100);
+    node.measure(80).await;
+    node.exhaust_credit();
+    node.shard.arrears.bytes_max = 100_000;
+    node.shard.handle().push(tenant.batch(1000, 100));
+    while node.turn() {}
+    let sent = node.sent_messages();
+    assert!((2500..5000).contains(&sent), "{sent}");
+    node.measure(80).await;
+    node.shard.arrears.bytes_max = 100_000;
+    while node.turn() {}
+    assert!(node.sent_messages() > sent);
+}
+
+/// The messages of publishers that were about to pause forced the last wills before them out.
+#[tokio::test]
+async fn paid_messages_do_not_fill_the_arrears() {
+    let mut node = SmallNode::new();
+    let tenant = Tenant::new(&mut node, 100);
+    node.measure(80).await;
+    node.exhaust_credit();
+    node.shard.arrears.bytes_max = 100_000;
+    node.shard.handle().push(tenant.batch(10, 100));
+    node.shard.handle().push(ShardBatch { is_paid: true, ..tenant.batch(200, 1) });
+    while node.turn() {}
+    assert_eq!((node.sent_messages(), congested(&node)), (0, vec![tenant.key]));
 }
 
 #[tokio::test]

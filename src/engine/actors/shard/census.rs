@@ -197,12 +197,14 @@ impl ShardState {
     #[cold]
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
         self.renew_credit(verdict.is_credit_withheld);
+        self.credit.overdraft_bytes_max = verdict.overdraft_bytes_max;
         self.credit.lagging_tenants = verdict.lagging_tenants;
         self.credit.heavy_tenants = verdict.heavy_tenants;
         self.credit.spare_bytes = verdict.spare_credit_bytes;
         self.credit.prefetch_bytes_max = verdict.prefetch_bytes_max;
         self.cap_backlogs(verdict.are_outboxes_full, verdict.is_scarce);
         self.arrears.bytes_max = verdict.arrears_bytes_max.min(INBOX_BYTES_MAX);
+        self.nodes.set_window(verdict.link_window_bytes);
         self.fit_receive_buffers();
         if verdict.is_scarce {
             self.pool = BufferPool::default();

@@ -3,7 +3,8 @@
 //! A shard borrows credit in portions, and spends it in a plain field. It borrows nothing while work waits, so that
 //! nothing overtakes the queue, and nothing once a turn has spent its limit, so that the flusher writes first.
 //!
-//! Small work waits only if its tenant's subscribers lag, because the catalog alone can keep a node short of memory.
+//! Small work needs credit only if its tenant's subscribers lag, because the catalog alone can keep a node short of
+//! memory. Only a measurement finds that lag, so small work that has overdrawn the credit too far waits for the next.
 //! A little spare credit keeps one tenant's backlog from stopping the others.
 //! Each tick also serves one waiter without credit, so none waits forever.
 
@@ -60,17 +61,34 @@ impl ShardState {
         self.credit.borrowed <= 0 && self.handle().budget.credit() == 0
     }
 
-    /// Whether even the small messages of a connection need credit, because their subscribers lag.
+    /// Whether so much has started since the last measurement that messages must wait for the next.
     #[inline]
-    pub fn limits_small_messages(&mut self, target: LocalSlot) -> bool {
-        self.credit.borrowed <= 0 && self.is_lagging_without_credit(target)
+    pub(super) fn awaits_measurement(&self) -> bool {
+        self.credit.borrowed <= 0 && self.handle().budget.overdraft() > self.credit.overdraft_bytes_max
     }
 
+    /// Whether the shard has credit at hand, so that small messages need no further check.
+    #[inline]
+    pub fn has_borrowed_credit(&self) -> bool {
+        self.credit.borrowed > 0
+    }
+
+    /// Whether a connection may publish a message that costs at most [`SMALL_WORK_BYTES`]. If not, the connection is
+    /// resumed when it may.
     #[cold]
-    fn is_lagging_without_credit(&mut self, target: LocalSlot) -> bool {
+    pub fn admit_small_message(&mut self, target: LocalSlot, bytes: usize) -> bool {
         let tenant = self.tenant_of(target);
-        self.credit.lagging_tenants.contains(&tenant)
+        if self.credit.lagging_tenants.contains(&tenant)
             && (self.is_short_of_memory() || !self.credit.waiters.is_empty())
+        {
+            return self.may_spend(target, ConnectionWork::Publish, bytes);
+        }
+        let must_wait = self.awaits_measurement();
+        if must_wait {
+            self.handle().counters.memory_waits.add(1);
+            self.credit.awaiting_measurement.push(target);
+        }
+        !must_wait
     }
 
     /// Whether a connection may start work that costs `bytes`. If not, the connection is woken when it may. The caller
@@ -171,6 +189,8 @@ impl ShardState {
         self.credit.withheld_since_tick = is_credit_withheld.then_some(since_tick);
         self.credit.borrowed = 0;
         self.credit.turn_bytes_max = self.handle().budget.credit().clamp(TURN_BYTES_MIN, TURN_BYTES_MAX);
+        let publishers = std::mem::take(&mut self.credit.awaiting_measurement);
+        self.resume_each(publishers, PauseReason::Memory);
     }
 
     /// Ends a turn whose output is written. Returns whether another turn must follow, for work that has got credit.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::arrears::{ArrearsEntry, TenantArrears};
-use super::inbox::{Control, Delivery, ShardBatch};
+use super::inbox::{Control, Delivery, INBOX_BYTES_MAX, ShardBatch};
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::space::traffic::TenantKey;
@@ -49,8 +49,9 @@ impl ShardState {
     // Inlined, because a call costs 2 to 6 % of the instructions of a message.
     #[inline(always)]
     pub(super) fn receive(&mut self, batches: Vec<ShardBatch>) -> usize {
-        let reserved_bytes = if self.arrears.is_empty() { 0 } else { self.credit.turn_bytes_max / 2 };
-        let mut allowance = DeliveryAllowance::new(self.credit.turn_bytes_max - reserved_bytes);
+        let turn_bytes = if self.awaits_measurement() { 0 } else { self.credit.turn_bytes_max };
+        let reserved_bytes = if self.arrears.is_empty() { 0 } else { turn_bytes / 2 };
+        let mut allowance = DeliveryAllowance::new(turn_bytes - reserved_bytes);
         for mut batch in batches {
             if !self.arrears.is_empty() && self.arrears.has(batch.tenant)
                 || self.deliver_batch(&mut batch, &mut allowance) != BatchProgress::Finished
@@ -67,7 +68,8 @@ impl ShardState {
     pub(super) fn deliver_arrears(&mut self, mut turn_bytes: usize, due: &mut Vec<Control>) -> bool {
         let (tenants, bytes_max) = (self.arrears.tenant_count(), self.arrears.bytes_max);
         // Sources that do not pause, such as last wills and older nodes, must not fill the memory or stop the links.
-        let is_full = self.arrears.bytes() >= bytes_max;
+        // This node's publishers do pause, so their messages must not force a broadcast out.
+        let is_full = self.arrears.unpaid_bytes() >= bytes_max || self.arrears.bytes() >= INBOX_BYTES_MAX;
         let mut ready = self.arrears.ready_count();
         let has_work = ready > 0 || is_full;
         for _ in 0..tenants {
@@ -89,7 +91,7 @@ impl ShardState {
         }
         self.arrears.update_congestion(&self.nodes.shared().congestion);
         self.handle().set_arrears_bytes(self.arrears.bytes());
-        has_work
+        has_work && !self.awaits_measurement()
     }
 
     fn deliver_to_tenant(
@@ -112,6 +114,7 @@ impl ShardState {
             arrears.cost_bytes -= batch.cost_bytes_of(first..batch.delivered);
             if progress == BatchProgress::Finished {
                 arrears.bytes -= bytes;
+                arrears.unpaid_bytes -= if batch.is_paid { 0 } else { bytes };
                 continue;
             }
             arrears.entries.push_front(ArrearsEntry::Batch(batch, bytes));
@@ -143,7 +146,7 @@ impl ShardState {
         self.send_as(batch.tenant);
         let may_wait = allowance.may_wait && !batch.is_paid;
         let followed_position = batch.followed.map_or(usize::MAX, |(position, _)| position);
-        for (position, delivery) in batch.deliveries.iter().enumerate().skip(batch.delivered) {
+        for (delivery, position) in batch.deliveries[batch.delivered..].iter().zip(batch.delivered..) {
             let bytes = delivery.cost_bytes(batch.is_paid);
             if allowance.turn_bytes == 0 {
                 batch.delivered = position;

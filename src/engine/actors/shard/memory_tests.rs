@@ -95,7 +95,8 @@ impl SmallNode {
     }
 
     pub fn exhaust_credit(&mut self) {
-        self.shard.charge(100_000_000);
+        let borrowed = usize::try_from(self.shard.credit.borrowed).unwrap_or(0);
+        self.shard.charge(self.shard.handle().budget.credit() + borrowed + 1);
     }
 
     pub fn clients(&mut self, count: usize) -> Vec<TestClient> {
@@ -306,9 +307,30 @@ async fn small_messages_need_credit_only_in_a_tenant_whose_subscribers_lag() {
         node.turn();
         let (neighbor, publisher) = (clients[0].0, clients[1].0);
         node.measure(40).await;
-        assert!(!node.shard.limits_small_messages(publisher), "memory is free");
+        assert!(node.shard.admit_small_message(publisher, 100), "memory is free");
         node.measure(80).await;
-        assert_eq!([neighbor, publisher].map(|it| node.shard.limits_small_messages(it)), [false, is_limited]);
+        assert_eq!(
+            [neighbor, publisher].map(|it| node.shard.admit_small_message(it, 100)),
+            [true, !is_limited]
+        );
+    }
+}
+
+/// Small messages took 60 MiB before a measurement could find that their subscribers lag.
+#[tokio::test]
+async fn small_messages_wait_for_a_measurement_once_the_credit_is_overdrawn() {
+    for (used_percent, overdraft_bytes) in [(35, 20_000_000), (80, 3_000_000)] {
+        let mut node = SmallNode::new();
+        let (publisher, link) = node.clients(1).remove(0);
+        node.measure(used_percent).await;
+        node.exhaust_credit();
+        node.shard.charge(overdraft_bytes - 1);
+        assert!(node.shard.admit_small_message(publisher, 100));
+        node.shard.charge(1);
+        assert!(!node.shard.admit_small_message(publisher, 100));
+        link.pause(PauseReason::Memory);
+        node.measure(used_percent).await;
+        assert!(!link.is_paused() && node.shard.admit_small_message(publisher, 100));
     }
 }
 

@@ -31,7 +31,7 @@ pub enum PauseReason {
     /// A client that has left has an unhandled message for the same topic. Ends when its remainder is proposed.
     Remainder,
     /// The message's subscribers have no room: the shard has no credit, or the tenant is congested on their node. Ends
-    /// when the shard grants credit, or with the congestion.
+    /// when the shard grants credit, with the next measurement, or with the congestion.
     Memory,
     /// A partition is congested. Ends when a batch of this shard is applied, or at the tick.
     Partition,

@@ -145,6 +145,10 @@ pub(super) struct ShardCredit {
     /// Set while consecutive measurements grant no credit at all.
     pub withheld_since_tick: Option<u32>,
     pub waiters: CreditQueue,
+    /// Once the node has overdrawn its credit by more, messages wait for the next measurement.
+    pub overdraft_bytes_max: usize,
+    /// The publishers that wait for it.
+    pub awaiting_measurement: Vec<LocalSlot>,
     /// The tenants whose small messages need credit too.
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
     /// The credit that is left for all but the `heavy_tenants` once the node's credit is spent.
@@ -162,6 +166,8 @@ impl Default for ShardCredit {
             turn_bytes_max: TURN_BYTES_MAX,
             withheld_since_tick: None,
             waiters: CreditQueue::default(),
+            overdraft_bytes_max: usize::MAX,
+            awaiting_measurement: Vec::new(),
             lagging_tenants: Arc::default(),
             spare_bytes: 0,
             heavy_tenants: Arc::default(),
