@@ -37,6 +37,7 @@ mod line_protocol;
 mod loops;
 mod memory_pool;
 pub mod missing_keys;
+mod overdraft;
 mod pace;
 pub mod plan;
 pub mod preview;

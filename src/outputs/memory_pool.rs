@@ -8,28 +8,47 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use rookery_engine::domain::memory::MemoryUse;
+
+use crate::overdraft::Overdraft;
 
 const LOAN_FACTOR: usize = 4;
 /// The pool is short while less than this part of it is free.
 const SHORTAGE_DIVISOR: usize = 4;
 /// The pool is at most this part of the node's memory limit.
 const NODE_LIMIT_DIVISOR: u64 = 16;
+/// Each overdraft is this part of what the node's credit may be overdrawn.
+const OVERDRAFT_DIVISOR: usize = 4;
 
 pub(crate) struct MemoryPool {
     configured: usize,
     total: AtomicUsize,
     used: AtomicUsize,
+    /// For pages on their way to a runner. Each stage has its own overdraft, so that none waits for an earlier one.
+    pub arriving_pages: Arc<Overdraft>,
+    pub pages: Arc<Overdraft>,
+    pub records: Arc<Overdraft>,
 }
 
 impl MemoryPool {
     pub fn new(configured: usize) -> Arc<Self> {
-        Arc::new(Self { configured, total: AtomicUsize::new(configured), used: AtomicUsize::new(0) })
+        Arc::new(Self {
+            configured,
+            total: AtomicUsize::new(configured),
+            used: AtomicUsize::new(0),
+            arriving_pages: Overdraft::unlimited(),
+            pages: Overdraft::unlimited(),
+            records: Overdraft::unlimited(),
+        })
     }
 
-    /// Follows the node's memory limit, which can change at runtime.
-    pub fn fit_into(&self, limit_bytes: u64) {
-        let affordable = usize::try_from(limit_bytes / NODE_LIMIT_DIVISOR).unwrap_or(usize::MAX);
+    /// Follows the node's free memory, and its limit, which can change at runtime.
+    pub fn fit_into(&self, memory: MemoryUse) {
+        let affordable = usize::try_from(memory.limit_bytes / NODE_LIMIT_DIVISOR).unwrap_or(usize::MAX);
         self.total.store(self.configured.min(affordable), Ordering::Relaxed);
+        for overdraft in [&self.arriving_pages, &self.pages, &self.records] {
+            overdraft.set_limit(memory.overdraft_bytes_max() / OVERDRAFT_DIVISOR);
+        }
     }
 
     pub fn total(&self) -> usize {
@@ -70,7 +89,7 @@ impl Balance {
 
 /// One output's messages, or its records.
 pub(crate) struct MemoryAccount {
-    pool: Arc<MemoryPool>,
+    pub pool: Arc<MemoryPool>,
     balance: Mutex<Balance>,
 }
 
@@ -89,6 +108,10 @@ impl MemoryAccount {
     /// The guarantee of an account whose output is alone on its node.
     pub fn lone_guarantee(&self) -> usize {
         self.pool.total() / 2
+    }
+
+    pub fn held(&self) -> usize {
+        self.balance.lock().held
     }
 
     pub fn has_loan(&self) -> bool {
@@ -197,10 +220,10 @@ mod tests {
         let pool = MemoryPool::new(64 << 20);
         let mut charge = pool.account().charge();
         assert_eq!(charge.grow_within_guarantee(40 << 20), 40 << 20);
-        pool.fit_into(512 << 20);
+        pool.fit_into(MemoryUse { used_bytes: 0, limit_bytes: 512 << 20 });
         assert!(pool.total() == 32 << 20 && pool.is_short());
         assert_eq!(charge.grow_within_guarantee(1), 0);
-        pool.fit_into(u64::MAX);
+        pool.fit_into(MemoryUse { used_bytes: 0, limit_bytes: u64::MAX });
         assert_eq!(charge.grow_within_guarantee(usize::MAX), 24 << 20);
     }
 

@@ -109,7 +109,7 @@ impl Supervisor {
             false => led,
         };
         let running = self.outputs.values().filter(|it| partitions_of(it) != 0).count();
-        self.host.memory.fit_into(environment.catalog.memory().limit_bytes());
+        self.host.memory.fit_into(environment.catalog.memory().latest());
         let memory_bytes = self.host.memory.total() / running.max(1);
         // There is no epoch during a catalog election. Runners pause, and usually resume in the same epoch.
         let epoch = environment.lease.epoch();

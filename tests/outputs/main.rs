@@ -19,7 +19,7 @@ cases!(refusals in refusals {
     search_delays_no_other_publisher,
     influx_names_its_invalid_lines,
 });
-cases!(containment in containment { invalid_answers, records_count_as_memory });
+cases!(containment in containment { invalid_answers, records_count_as_memory, large_messages_of_many_outputs_fit_a_small_node });
 cases!(borrowing in borrowing { beside_idle_outputs, from_a_target_that_is_down });
 cases!(kafka_leaders in kafka_leaders {
     unreachable_leader,

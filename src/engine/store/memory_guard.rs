@@ -26,6 +26,7 @@ pub struct MemoryGuard {
     resumed: Mutex<ResumedSessions>,
     refusals: AtomicU64,
     unsaved_queue_bytes_max: AtomicU64,
+    used_bytes: AtomicU64,
     limit_bytes: AtomicU64,
 }
 
@@ -89,6 +90,7 @@ impl MemoryGuard {
         room.peers = peers.iter().copied().filter(|peer| peer.is_low()).collect();
         self.is_low.store(own.is_low(), Ordering::Relaxed);
         self.unsaved_queue_bytes_max.store(own.unsaved_queue_bytes_max(), Ordering::Relaxed);
+        self.used_bytes.store(own.used_bytes, Ordering::Relaxed);
         self.limit_bytes.store(own.limit_bytes, Ordering::Relaxed);
         self.is_active.store(own.is_low() || !room.peers.is_empty(), Ordering::Relaxed);
     }
@@ -106,6 +108,11 @@ impl MemoryGuard {
     /// This node's memory limit; `u64::MAX` if it is unknown.
     pub fn limit_bytes(&self) -> u64 {
         Some(self.limit_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
+    }
+
+    /// This node's latest measurement.
+    pub fn latest(&self) -> MemoryUse {
+        MemoryUse { used_bytes: self.used_bytes.load(Ordering::Relaxed), limit_bytes: self.limit_bytes() }
     }
 
     /// Whether this node should keep less data in flight.

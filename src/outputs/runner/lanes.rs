@@ -9,13 +9,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_engine::domain::queue::feed::QueuePage;
 use rookery_engine::domain::queue::{QueuePosition, QueuedMessage};
 use rookery_engine::domain::timestamp::Timestamp;
 use tokio::time::Instant;
 
 use super::doubt::{PROBES_MAX, RecordDoubt};
-use super::read_ahead::{LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, ReadAhead};
+use super::read_ahead::{ArrivingPage, LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, ReadAhead};
 use super::suspects::{Suspects, Suspicion};
 use crate::definition::BatchLimits;
 use crate::record::device_of;
@@ -167,8 +166,8 @@ pub(super) struct Lanes {
     generations: u64,
     /// Whether a message in doubt holds back its whole lane.
     is_strictly_ordered: bool,
-    /// The partitions whose last page did not fit into the pool. The first [`OVERDRAWN_LANES_MAX`] may keep that page.
-    /// The others have dropped it, and read it again in this order.
+    /// The partitions whose last page did not fit into the pool. The first [`OVERDRAWN_LANES_MAX`] may keep that page
+    /// with an overdraft. The others have dropped it, and read it again in this order.
     overdrawn: VecDeque<u16>,
 }
 
@@ -212,6 +211,10 @@ impl Lanes {
         self.lanes.len()
     }
 
+    pub fn is_overdrawn(&self) -> bool {
+        self.lanes.values().any(|lane| lane.reads.is_overdrawn())
+    }
+
     /// Returns the memory of finished messages and reads to the pool.
     pub fn release_memory(&mut self, memory: &mut ReadAhead) {
         memory.release(self.lanes.values_mut().map(|lane| (&mut lane.reads, lane.weight)));
@@ -225,7 +228,11 @@ impl Lanes {
             if turn.is_some_and(|turn| turn >= OVERDRAWN_LANES_MAX || !lane.reads.covers(lane.weight)) {
                 return None;
             }
+            if turn.is_some() && !lane.reads.is_reading() && !memory.overdraw(&mut lane.reads) {
+                return None;
+            }
             let mut limits = memory.begin(&mut lane.reads, lane.weight)?;
+            limits.is_overdrawn = turn.is_some();
             // If the queue has been purged, a long poll would keep the turn.
             limits.waits &= turn.is_none();
             Some(LaneRead {
@@ -234,34 +241,34 @@ impl Lanes {
                 limits,
             })
         };
-        self.lanes.iter_mut().filter_map(begin).collect()
+        let reads = self.lanes.iter_mut().filter_map(begin).collect();
+        if !self.overdrawn.is_empty() {
+            // A lane that is full has taken its overdraft in vain.
+            self.release_memory(memory);
+        }
+        reads
     }
 
     /// Ends a lane's read, and returns whether the lane may keep the page.
-    fn admit(&mut self, id: LaneId, page: Option<&QueuePage>, memory: &mut ReadAhead) -> bool {
+    fn admit(&mut self, id: LaneId, arrived: &ArrivingPage, memory: &mut ReadAhead) -> bool {
         let Some(lane) = self.lane(id) else { return false };
-        lane.reads.finish(page);
-        let added = page.map_or(0, |page| page.bytes() + page.messages.len() * MESSAGE_OVERHEAD_BYTES);
-        if memory.cover(&mut lane.reads, lane.weight + added) {
+        lane.reads.finish(arrived);
+        let is_dropped = arrived.page.is_none() && arrived.weight > 0;
+        if !is_dropped && memory.cover(&mut lane.reads, lane.weight + arrived.weight) {
             self.overdrawn.retain(|partition| *partition != id.partition);
             return true;
         }
         if !self.overdrawn.contains(&id.partition) {
             self.overdrawn.push_back(id.partition);
         }
-        self.overdrawn.iter().take(OVERDRAWN_LANES_MAX).any(|partition| *partition == id.partition)
+        let has_turn = self.overdrawn.iter().take(OVERDRAWN_LANES_MAX).any(|it| *it == id.partition);
+        has_turn && self.lane(id).is_some_and(|lane| memory.overdraw(&mut lane.reads))
     }
 
-    /// Completes a read. `page` is `None` if the read failed.
-    pub fn add_page(
-        &mut self,
-        id: LaneId,
-        page: Option<QueuePage>,
-        read_at: Instant,
-        memory: &mut ReadAhead,
-    ) {
-        let is_admitted = self.admit(id, page.as_ref(), memory);
-        let Some(page) = page.filter(|page| is_admitted && !page.messages.is_empty()) else { return };
+    /// Completes a read.
+    pub fn add_page(&mut self, id: LaneId, arrived: ArrivingPage, read_at: Instant, memory: &mut ReadAhead) {
+        let is_admitted = self.admit(id, &arrived, memory);
+        let Some(page) = arrived.page.filter(|page| is_admitted && !page.messages.is_empty()) else { return };
         let Some(lane) = self.lane(id) else { return };
         // The position went backwards, so the partition was lost and recreated.
         if lane.next.is_some_and(|next| page.first < next) {

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
+use rookery_engine::domain::queue::feed::QueuePage;
 use rookery_engine::mqtt::qos::QoS;
 
 use super::*;
 use crate::memory_pool::MemoryPool;
+use crate::overdraft::Overdraft;
 use crate::runner::doubt::{RETRY, SendRetries};
 use rookery_egress::failure::SendFailure;
 
@@ -21,6 +23,10 @@ fn ample_memory(lanes: &Lanes) -> ReadAhead {
     let mut memory = ReadAhead::new(&MemoryPool::new(64 << 20));
     memory.set_terms(32 << 20, true, lanes.len());
     memory
+}
+
+fn arriving(page: QueuePage) -> ArrivingPage {
+    ArrivingPage::new(Some(page), PageLimits::new(0, true), &Overdraft::unlimited())
 }
 
 fn read(lanes: &mut Lanes) -> Vec<LaneId> {
@@ -42,7 +48,11 @@ fn feed(lanes: &mut Lanes, asked: &[LaneId], numbers: Range<u64>, now: Instant) 
     for id in asked {
         lanes.add_page(
             *id,
-            Some(QueuePage { first: at(numbers.start), messages: messages.clone(), ..QueuePage::default() }),
+            arriving(QueuePage {
+                first: at(numbers.start),
+                messages: messages.clone(),
+                ..QueuePage::default()
+            }),
             now,
             &mut memory,
         );
@@ -94,7 +104,7 @@ fn a_message_in_doubt_holds_back_its_publisher_or_a_strictly_ordered_lane() {
         let id = read(&mut lanes)[0];
         let page = QueuePage { messages: ["a", "b", "a", "b"].map(message).into(), ..QueuePage::default() };
         let mut memory = ample_memory(&lanes);
-        lanes.add_page(id, Some(page), now, &mut memory);
+        lanes.add_page(id, arriving(page), now, &mut memory);
         let failed = batch(&mut lanes, now);
         let doubt = RecordDoubt {
             retries: SendRetries::new(&Arc::default(), RETRY),
@@ -156,7 +166,7 @@ fn lanes_take_turns_with_messages_that_exceed_the_pool() {
             let (first, messages) = (from.unwrap_or_default(), vec![Arc::clone(&large)]);
             lanes.add_page(
                 lane,
-                Some(QueuePage { first, messages, ..QueuePage::default() }),
+                arriving(QueuePage { first, messages, ..QueuePage::default() }),
                 now,
                 &mut memory,
             );
@@ -171,5 +181,41 @@ fn lanes_take_turns_with_messages_that_exceed_the_pool() {
     for partition in 0..4 {
         let numbers: Vec<u64> = delivered.iter().filter(|it| it.0 == partition).map(|it| it.1).collect();
         assert_eq!(numbers, [0, 1, 2, 3]);
+    }
+}
+
+/// Every output kept two large messages outside the pool, however many outputs there were.
+#[test]
+fn outputs_take_turns_with_messages_that_exceed_the_pool() {
+    let (pool, now) = (MemoryPool::new(100_000), Instant::now());
+    pool.pages.set_limit(300_000);
+    pool.arriving_pages.set_limit(300_000);
+    let payload = Bytes::from(vec![0; 200_000]);
+    let large = QueuedMessage::new(Timestamp::default(), "t".into(), QoS::AtLeastOnce, Bytes::new(), payload);
+    let page = QueuePage { messages: vec![Arc::new(large)], ..QueuePage::default() };
+    let mut outputs = [(); 3].map(|()| (Lanes::default(), ReadAhead::new(&pool)));
+    for (lanes, memory) in &mut outputs {
+        lanes.set_partitions(1);
+        memory.set_terms(10_000, true, 1);
+    }
+    for finished in 0..outputs.len() {
+        let mut arrived = Vec::new();
+        for (lanes, memory) in &mut outputs[finished..] {
+            let arrive = |read: LaneRead| {
+                (read.lane, ArrivingPage::new(Some(page.clone()), read.limits, &pool.arriving_pages))
+            };
+            arrived.push(lanes.begin_reading(memory).pop().map(arrive));
+        }
+        assert_eq!(arrived.iter().flatten().filter(|(_, it)| it.page.is_some()).count(), 1);
+        for ((lanes, memory), arrived) in outputs[finished..].iter_mut().zip(arrived) {
+            if let Some((lane, page)) = arrived {
+                lanes.add_page(lane, page, now, memory);
+            }
+        }
+        assert_eq!(outputs.iter().filter(|(lanes, _)| lanes.is_overdrawn()).count(), 1);
+        let (lanes, memory) = &mut outputs[finished];
+        let sent = batch(lanes, now);
+        lanes.settle(&sent[0]);
+        lanes.release_memory(memory);
     }
 }

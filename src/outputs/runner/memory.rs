@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::memory_pool::{MemoryAccount, MemoryPool, PoolCharge};
+use crate::overdraft::{Overdraft, OverdraftCharge};
 
 pub(super) struct RecordMemory {
     pub account: Arc<MemoryAccount>,
@@ -17,6 +18,9 @@ pub(super) struct MemoryCharge {
     used: watch::Sender<usize>,
     bytes: usize,
     pooled: PoolCharge,
+    overdraft: Arc<Overdraft>,
+    /// At most one for each turn.
+    overdrawn: Vec<OverdraftCharge>,
 }
 
 impl RecordMemory {
@@ -38,12 +42,23 @@ impl RecordMemory {
         self.limit().saturating_sub(*self.used.borrow())
     }
 
+    pub fn is_overdrawn(&self) -> bool {
+        let used = *self.used.borrow();
+        used > self.account.held()
+    }
+
     pub async fn until_free(&self) {
         drop(self.used.subscribe().wait_for(|used| *used < self.limit()).await);
     }
 
     pub fn charge(&self) -> MemoryCharge {
-        MemoryCharge { used: self.used.clone(), bytes: 0, pooled: self.account.charge() }
+        MemoryCharge {
+            used: self.used.clone(),
+            bytes: 0,
+            pooled: self.account.charge(),
+            overdraft: Arc::clone(&self.account.pool.records),
+            overdrawn: Vec::new(),
+        }
     }
 }
 
@@ -51,6 +66,23 @@ impl MemoryCharge {
     /// Reserves up to `bytes` until the next [`Self::add`], and returns how many.
     pub fn reserve(&mut self, bytes: usize) -> usize {
         self.pooled.grow(bytes)
+    }
+
+    /// Reserves all of `bytes` for the next [`Self::add`], beyond the pool if necessary. Returns false if there is no
+    /// room.
+    pub fn cover(&mut self, bytes: usize) -> bool {
+        let overdrawn: usize = self.overdrawn.iter().map(OverdraftCharge::bytes).sum();
+        let mut missing = (self.bytes + bytes).saturating_sub(self.pooled.bytes() + overdrawn);
+        if missing > 0 {
+            missing -= self.pooled.grow(missing);
+        }
+        missing == 0 || self.overdraft.try_take(missing).map(|charge| self.overdrawn.push(charge)).is_some()
+    }
+
+    /// Waits until an empty batch can [cover](Self::cover) `bytes`.
+    pub async fn until_covered(&mut self, bytes: usize) {
+        self.overdrawn.clear();
+        self.overdrawn.push(Arc::clone(&self.overdraft).take(bytes).await);
     }
 
     pub fn add(&mut self, bytes: usize) {

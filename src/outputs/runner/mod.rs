@@ -1,6 +1,6 @@
 //! Runs one output on this node: reads ahead in its [`lanes`], starts a [`delivery`] for each batch, and acknowledges
 //! the finished messages. [`read_ahead`] sizes the reads, and the output's [`progress`] decides whether it may borrow
-//! memory for them.
+//! memory for them. Messages beyond that memory need [`turn_taking`] with other outputs.
 //!
 //! A delivery begins with [`rendering`], within the output's [`memory`]. It tracks its [`pending`] records, and weighs
 //! the evidence for a record in [`doubt`]. After a rejection, [`suspects`] guide its search for the bad records.
@@ -16,6 +16,7 @@ mod read_ahead;
 mod rendering;
 mod shared;
 mod suspects;
+mod turn_taking;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -28,7 +29,6 @@ use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::command::{QueueChange, QueueCommand};
 use rookery_engine::domain::queue::copies::each_partition;
-use rookery_engine::domain::queue::feed::QueuePage;
 use rookery_engine::store::queues::{PendingRequest, QueueRead};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -39,8 +39,9 @@ use self::doubt::{RETRY, TargetEvidence};
 use self::lanes::{Gathered, LaneId, LaneRead, Lanes};
 use self::memory::RecordMemory;
 use self::progress::Progress;
-use self::read_ahead::ReadAhead;
+use self::read_ahead::{ArrivingPage, ReadAhead};
 use self::shared::RunnerState;
+use self::turn_taking::{OverdraftWait, RetryPause};
 use crate::definition::BatchLimits;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::host::OutputHost;
@@ -54,7 +55,7 @@ use crate::turns::{TurnQueue, ValueMemory};
 const ACKNOWLEDGE_WAIT: Duration = Duration::from_millis(200);
 /// How long a stopping runner waits for responses, and then for its acknowledgements to commit.
 const STOP_WAIT: Duration = Duration::from_secs(2);
-/// How often a runner with a loan checks whether other outputs need the memory.
+/// How often a runner with a loan or an overdraft checks whether other outputs need the memory.
 const LOAN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Pooled connections are closed after one to two times this idle time, before firewalls typically drop them.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -84,8 +85,10 @@ struct Runner {
     batches: JoinSet<()>,
     /// The queue reads in flight. There is at most one per lane, which bounds the `pages` channel.
     requests: BTreeMap<u16, PendingRequest>,
-    pages: mpsc::UnboundedSender<(LaneId, Option<QueuePage>)>,
+    pages: mpsc::UnboundedSender<(LaneId, ArrivingPage)>,
     read_ahead: ReadAhead,
+    overdraft_wait: OverdraftWait,
+    retry_pause: RetryPause,
     progress: Progress,
 }
 
@@ -130,6 +133,8 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
         requests: BTreeMap::new(),
         pages,
         read_ahead: ReadAhead::new(&state.host.memory),
+        overdraft_wait: OverdraftWait::default(),
+        retry_pause: RetryPause::new(),
         progress: Progress::Delivering(now()),
     };
     let mut background = state.target.run();
@@ -147,19 +152,22 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
         }
         runner.update_memory(wanted.memory_bytes);
-        if runner.progress == Progress::Stalled && runner.must_repay() {
+        if runner.progress == Progress::Stalled && (runner.gives_way() || runner.must_repay()) {
             tokio::select! {
                 () = runner.start_over(partitions) => continue,
                 () = &mut background => continue,
             }
         }
-        runner.read();
+        let resume_at = runner.retry_pause.check_end();
+        if resume_at.is_none() {
+            runner.read();
+        }
         let batch_at = runner.start_batches();
         if acknowledge_at.is_none() && state.lanes.lock().has_done() {
             acknowledge_at = Some(now() + ACKNOWLEDGE_WAIT);
         }
-        let loan_check_at = runner.has_loan().then(|| now() + LOAN_CHECK_INTERVAL);
-        let wake_at = [batch_at, acknowledge_at, loan_check_at].into_iter().flatten().min();
+        let loan_check_at = (runner.has_loan() || runner.is_overdrawn()).then(|| now() + LOAN_CHECK_INTERVAL);
+        let wake_at = [batch_at, acknowledge_at, loan_check_at, resume_at].into_iter().flatten().min();
         tokio::select! {
             Some(first) = answers.recv() => {
                 let (mut lanes, now) = (state.lanes.lock(), now());
@@ -168,6 +176,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
                     lanes.add_page(lane, page, now, &mut runner.read_ahead);
                 }
             }
+            charge = runner.overdraft_wait.until_granted() => runner.read_ahead.granted = Some(charge),
             Some(ended) = runner.batches.join_next() => ended?,
             () = state.changed.notified() => {}
             () = sleep_until(wake_at.unwrap_or_else(now)), if wake_at.is_some() => {}
@@ -175,6 +184,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             _ = idle_checks.tick() => state.target.close_idle(IDLE_MAX),
             _ = skips.changed() => {
                 state.pace.resume();
+                runner.retry_pause.note_skip();
                 state.lanes.lock().make_holds_due(now());
             }
             changed = orders.changed() => if changed.is_err() { break },
@@ -228,10 +238,14 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
 
 impl Runner {
     fn update_memory(&mut self, guarantee: usize) {
-        let RunnerState { lanes, health, pace, memory, .. } = &*self.state;
+        let RunnerState { host, lanes, health, pace, memory, .. } = &*self.state;
+        host.memory.fit_into(host.environment.catalog.memory().latest());
         let is_failing = health.is_failing() || now() < pace.paused_until();
         let mut lanes = lanes.lock();
         self.progress = self.progress.next(lanes.has_done(), is_failing, now());
+        if lanes.has_done() {
+            self.retry_pause.note_progress();
+        }
         // Half of the memory is for messages, and half for their records.
         self.read_ahead.set_terms(guarantee / 2, self.progress.may_borrow(), lanes.len());
         memory.set_terms(guarantee / 2, self.progress.may_borrow());
@@ -244,6 +258,23 @@ impl Runner {
 
     fn must_repay(&self) -> bool {
         self.state.host.memory.is_short() && self.has_loan()
+    }
+
+    fn is_overdrawn(&self) -> bool {
+        self.state.lanes.lock().is_overdrawn() || self.state.memory.is_overdrawn()
+    }
+
+    /// Begins a pause if this output has failed with an overdraft that others wait for. It must then start over.
+    fn gives_way(&mut self) -> bool {
+        let RunnerState { host, lanes, memory, health, pace, .. } = &*self.state;
+        let is_in_the_way = host.memory.pages.is_awaited() && lanes.lock().is_overdrawn()
+            || host.memory.records.is_awaited() && memory.is_overdrawn();
+        let has_failed = health.is_failing() || now() < pace.paused_until();
+        let gives_way = !self.retry_pause.check_skipping(health) && is_in_the_way && has_failed;
+        if gives_way {
+            self.retry_pause.begin(health, pace);
+        }
+        gives_way
     }
 
     /// Repays the loan of a stalled output: drops all unfinished messages, which are then read again within the
@@ -263,13 +294,11 @@ impl Runner {
         for LaneRead { lane, from, limits } in reads {
             let (messages_max, bytes_max) = (limits.messages_max() as u32, limits.bytes_max() as u32);
             let read = QueueRead { queue: output.id, from, messages_max, bytes_max, waits: limits.waits };
-            let pages = self.pages.clone();
-            let request = host
-                .environment
-                .queues
-                .read(lane.partition, read, move |page| drop(pages.send((lane, page))));
-            self.requests.insert(lane.partition, request);
+            let (pages, overdraft) = (self.pages.clone(), Arc::clone(&host.memory.arriving_pages));
+            let pass_on = move |page| drop(pages.send((lane, ArrivingPage::new(page, limits, &overdraft))));
+            self.requests.insert(lane.partition, host.environment.queues.read(lane.partition, read, pass_on));
         }
+        self.overdraft_wait.update(&mut self.read_ahead);
     }
 
     /// Starts the batches that are due, and returns when the next one will be.
@@ -301,6 +330,7 @@ impl Runner {
     /// Waits briefly for batches in flight, and acknowledges them. Anything unacknowledged is sent again later.
     async fn stop(&mut self, partitions: u64) {
         self.state.is_stopping.send_replace(true);
+        self.overdraft_wait = OverdraftWait::default();
         let _late = timeout(STOP_WAIT, async { while self.batches.join_next().await.is_some() {} }).await;
         self.batches.shutdown().await;
         self.acknowledge();

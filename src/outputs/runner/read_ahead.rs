@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rookery_engine::domain::queue::feed::QueuePage;
 
 use crate::memory_pool::{MemoryAccount, MemoryPool, PoolCharge};
+use crate::overdraft::{Overdraft, OverdraftCharge};
 
 /// The memory overhead per buffered message.
 pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 320;
@@ -23,9 +24,38 @@ pub(super) struct PageLimits {
     weight: usize,
     /// Whether the read waits for a message if the queue has none.
     pub waits: bool,
+    /// Whether the lane has an overdraft for the page.
+    pub is_overdrawn: bool,
+}
+
+/// The result of a read, on its way to the runner.
+pub(super) struct ArrivingPage {
+    /// `None` if the read has failed, or the page was dropped.
+    pub page: Option<QueuePage>,
+    /// The memory for the page, even if it was dropped.
+    pub weight: usize,
+    _excess: Option<OverdraftCharge>,
+}
+
+impl ArrivingPage {
+    /// Drops a page that exceeds its reservation if `overdraft` has no room. One message can reach every lane of every
+    /// output before any runner is scheduled.
+    pub fn new(page: Option<QueuePage>, limits: PageLimits, overdraft: &Arc<Overdraft>) -> Self {
+        let weight =
+            page.as_ref().map_or(0, |page| page.bytes() + page.messages.len() * MESSAGE_OVERHEAD_BYTES);
+        if weight <= limits.weight || limits.is_overdrawn {
+            return Self { page, weight, _excess: None };
+        }
+        let excess = overdraft.try_take(weight - limits.weight);
+        Self { page: page.filter(|_| excess.is_some()), weight, _excess: excess }
+    }
 }
 
 impl PageLimits {
+    pub fn new(weight: usize, waits: bool) -> Self {
+        Self { weight, waits, is_overdrawn: false }
+    }
+
     pub fn bytes_max(self) -> usize {
         (self.weight / 2).max(1)
     }
@@ -43,6 +73,10 @@ pub(super) struct LaneReads {
     has_backlog: bool,
     /// The lane's part of [`ReadAhead::charge`]. Only an overdrawn lane holds more.
     charged: usize,
+    /// For the rest.
+    overdraft: Option<OverdraftCharge>,
+    /// The weight of the last page, which an overdrawn lane may have to read again.
+    page_weight: usize,
 }
 
 impl LaneReads {
@@ -55,9 +89,14 @@ impl LaneReads {
         weight <= self.charged
     }
 
-    /// Completes the read in flight. `page` is `None` if the read failed.
-    pub fn finish(&mut self, page: Option<&QueuePage>) {
-        self.has_backlog = self.in_flight.take().zip(page).is_some_and(|(limits, page)| {
+    pub fn is_overdrawn(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
+    /// Completes the read in flight.
+    pub fn finish(&mut self, arrived: &ArrivingPage) {
+        self.page_weight = arrived.weight;
+        self.has_backlog = self.in_flight.take().zip(arrived.page.as_ref()).is_some_and(|(limits, page)| {
             page.messages.len() >= limits.messages_max()
                 || page.messages.iter().map(|message| message.bytes()).sum::<usize>() >= limits.bytes_max()
         });
@@ -72,12 +111,23 @@ pub(super) struct ReadAhead {
     own_page: usize,
     /// The weight of the largest page that the output may borrow for.
     largest_page: usize,
+    /// The overdraft that a lane has asked for in vain.
+    pub wanted_bytes: Option<usize>,
+    /// The overdraft that the runner has waited for.
+    pub granted: Option<OverdraftCharge>,
 }
 
 impl ReadAhead {
     pub fn new(pool: &Arc<MemoryPool>) -> Self {
         let account = pool.account();
-        Self { charge: account.charge(), account, own_page: 0, largest_page: 0 }
+        Self {
+            charge: account.charge(),
+            account,
+            own_page: 0,
+            largest_page: 0,
+            wanted_bytes: None,
+            granted: None,
+        }
     }
 
     pub fn set_terms(&mut self, guarantee: usize, may_borrow: bool, lanes: usize) {
@@ -96,6 +146,9 @@ impl ReadAhead {
                 |read: PageLimits| if read.waits { read.weight.min(self.own_page) } else { read.weight };
             lane.charged = lane.charged.min(weight + lane.in_flight.map_or(0, reserved));
             total += lane.charged;
+            if lane.covers(weight) && !lane.is_reading() {
+                lane.overdraft = None;
+            }
         }
         self.charge.shrink_to(total);
     }
@@ -125,6 +178,18 @@ impl ReadAhead {
         true
     }
 
+    /// Lets a lane keep its last page beyond the pool. Returns false if other outputs must finish first.
+    pub fn overdraw(&mut self, lane: &mut LaneReads) -> bool {
+        if lane.overdraft.is_none() {
+            lane.overdraft =
+                self.granted.take().or_else(|| self.account.pool.pages.try_take(lane.page_weight));
+        }
+        if lane.overdraft.is_none() {
+            self.wanted_bytes = Some(lane.page_weight);
+        }
+        lane.is_overdrawn()
+    }
+
     fn borrowed_page(&mut self, lane: &LaneReads, weight: usize) -> Option<PageLimits> {
         let needs_loan = lane.has_backlog || !has_room(weight, self.own_page);
         if !needs_loan || self.largest_page <= self.own_page || !has_room(weight, self.largest_page) {
@@ -136,7 +201,7 @@ impl ReadAhead {
             self.charge.shrink_to(before);
             return None;
         }
-        Some(PageLimits { weight: granted, waits: !lane.has_backlog })
+        Some(PageLimits::new(granted, !lane.has_backlog))
     }
 
     fn guaranteed_page(&mut self, lane: &LaneReads, weight: usize) -> Option<PageLimits> {
@@ -147,11 +212,11 @@ impl ReadAhead {
         let wanted = self.own_page.min((PAGES_PER_LANE * self.own_page).saturating_sub(lane.charged));
         let granted = self.charge.grow_within_guarantee(wanted);
         if granted == wanted {
-            return Some(PageLimits { weight: self.own_page, waits: true });
+            return Some(PageLimits::new(self.own_page, true));
         }
         // Until the loans of other outputs are repaid, an empty lane still reads at least one message.
         if weight == 0 {
-            return Some(PageLimits { weight: granted, waits: true });
+            return Some(PageLimits::new(granted, true));
         }
         self.charge.shrink_to(before);
         None

@@ -36,6 +36,8 @@ pub(super) struct RenderedBatch {
     pub charge: MemoryCharge,
     body_bytes_left: usize,
     spent: Duration,
+    /// The size of the records for which the last turn has found no memory.
+    uncovered_bytes: Option<usize>,
 }
 
 /// Renders at least one message. `None` if the node is stopping.
@@ -53,6 +55,7 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
         charge: state.memory.charge(),
         body_bytes_left,
         spent: Duration::ZERO,
+        uncovered_bytes: None,
     };
     // Held for the whole batch: interleaved batches would fill the memory before any of them is complete.
     let _admitted = state.rendering.enter().await;
@@ -63,6 +66,13 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
         let turn = move || shared.values.measure(|| batch.take_turn(&shared));
         let memory_bytes = TURN_BYTES_MAX + state.values.expected(payload_bytes);
         batch = state.host.render_threads.run(is_backlogged, memory_bytes, turn).await?;
+        if let Some(bytes) = batch.uncovered_bytes.take() {
+            if !batch.messages.is_empty() {
+                return Some(batch);
+            }
+            batch.charge.until_covered(bytes).await;
+            continue;
+        }
         let is_full = batch.body_bytes_left == 0 || state.memory.free() == 0;
         if batch.rest.is_empty() || is_full || batch.spent >= RENDERING_MAX {
             return Some(batch);
@@ -78,12 +88,15 @@ impl RenderedBatch {
         let mut bytes = 0;
         while let Some(source) = self.rest.pop_front() {
             let rendered = render_message(state, source, &catalog);
-            for record in &rendered.records {
-                self.body_bytes_left = self.body_bytes_left.saturating_sub(record.body.len());
-                // Twice, because the target copies the record into its request.
-                bytes += 2 * (record.body.len() + record.key.as_ref().map_or(0, |key| key.len()));
-                bytes += RECORD_OVERHEAD_BYTES + record.error.as_ref().map_or(0, String::len);
+            let added: usize = rendered.records.iter().map(weight).sum();
+            if bytes + added > bytes_max && !self.charge.cover(bytes + added) {
+                self.uncovered_bytes = Some(added);
+                self.rest.push_front(rendered.source);
+                break;
             }
+            bytes += added;
+            let body_bytes = rendered.records.iter().map(|record| record.body.len()).sum();
+            self.body_bytes_left = self.body_bytes_left.saturating_sub(body_bytes);
             self.messages.push(rendered);
             if bytes >= bytes_max || self.body_bytes_left == 0 || now() - started >= TURN {
                 break;
@@ -93,6 +106,12 @@ impl RenderedBatch {
         self.spent += now() - started;
         self
     }
+}
+
+/// The body and the key count twice, because the target copies them into its request.
+fn weight(record: &OutputRecord) -> usize {
+    let copied_bytes = record.body.len() + record.key.as_ref().map_or(0, |key| key.len());
+    2 * copied_bytes + RECORD_OVERHEAD_BYTES + record.error.as_ref().map_or(0, String::len)
 }
 
 fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalog) -> MessageRecords {

@@ -79,6 +79,23 @@ def records_count_as_memory(stage):
     assert peak_mib(plant.node) - before < 64
 
 
+def large_messages_of_many_outputs_fit_a_small_node(stage):
+    """Each failing output kept two messages and a record beyond the pool, so 64 of them exceeded the node's limit."""
+    plant = Plant(stage, Node(stage, settings={"ROOKERY_NODE__MEMORY_BYTES_MAX": "128 MiB"}).up())
+    failing, healthy = Receiver(stage, lambda _: 503), Receiver(stage)
+    names = [f"hook-{it}" for it in range(60)]
+    plant.apply(healthy=healthy.output(), **{name: failing.output() for name in names})
+    for device in DEVICES:
+        plant.client(device).publish(bytes(100_000))
+    plant.until_status("healthy", sent=len(DEVICES))
+    plant.until_status(names[-1], state="retrying")
+    failing.judge = lambda _: 200
+    for name in names:
+        plant.until_status(name, waiting=0, dead=0)
+    status = pathlib.Path(f"/proc/{plant.node.process.pid}/status").read_text()
+    assert peak_mib(plant.node) - int(re.search(r"RssFile:\s*(\d+)", status)[1]) // 1024 < 128
+
+
 def outputs_take_turns(stage):
     """Ten alarms, one after the other, overtake the backlog of an output with expensive expressions."""
     plant = Plant(stage)
