@@ -34,10 +34,14 @@ MIGHT_BE_NAMED = VISIBLE + """.filter((each) => {
   return squeezed(texts.join('')).includes(squeezed(arguments[1]));
 })"""
 
-# Records whether the next press lands on an element.
+# Records whether the next press lands on an element. A press that misses is repeated, so its click must have no effect.
 WATCH_PRESS = """
-window.hasMissed = true;
-arguments[0].addEventListener('mousedown', () => { window.hasMissed = false; }, { capture: true, once: true });"""
+let hasMissed = true;
+const watch = new AbortController();
+const options = { capture: true, signal: watch.signal };
+arguments[0].addEventListener('mousedown', () => { hasMissed = false; }, options);
+addEventListener('click', (event) => { if (hasMissed) { event.preventDefault(); event.stopPropagation(); } }, options);
+window.endWatch = () => { watch.abort(); return hasMissed; };"""
 
 # GET requests hang until `resumeReads` is called.
 STALL_READS = """
@@ -124,10 +128,15 @@ class Browser:
         return True
 
     def hit(self, element):
-        """Clicks. Fails if the element moved away before the press; a click that is lost afterwards is not repeated."""
+        """Clicks. Fails if the element moved or was redrawn before the press; a click that is lost afterwards is not
+        repeated."""
         self.script(WATCH_PRESS, element)
-        element.click()
-        if self.script("return window.hasMissed"):
+        try:
+            element.click()
+        finally:
+            # The click may have loaded another page.
+            has_missed = self.script("return window.endWatch?.()")
+        if has_missed:
             raise ElementClickInterceptedException("the press missed its element")
 
     def press(self, name):

@@ -20,6 +20,10 @@ HOSTILE = '<img src=x onerror="window.ran=1">'
 CONTRAST = pathlib.Path(__file__).with_name("contrast.js").read_text(encoding="utf-8")
 # No floating-point number has these digits.
 SERIAL = "12345678901234567891"
+# Regression: a press that landed on a redrawn button took effect, and `Browser.press` then waited for the button again.
+REDRAW_BEFORE_PRESS = """
+const redraw = () => document.querySelector('.card .head input[type=search]').dispatchEvent(new Event('input'));
+addEventListener('mousemove', redraw, { once: true });"""
 
 
 def call(verb, path, body=None, token=None):
@@ -352,6 +356,7 @@ def custom_topics():
         has_row(browser, "kitchen/temperature 21.625", ".values tr:first-child")
         browser.says("Password ID: ")
         assert not browser.visible(".log li")
+        browser.script(REDRAW_BEFORE_PRESS)
         browser.press("Show 2 fields")
         has_row(browser, "unit homeassistant/")
         browser.write("Filter by topic or field", "TEMP")
