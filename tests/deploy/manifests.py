@@ -3,6 +3,7 @@
     python manifests.py CHART KUSTOMIZE REPOSITORY
 """
 
+import functools
 import json
 import os
 import pathlib
@@ -13,6 +14,9 @@ import tempfile
 
 import kubernetes_validate
 import yaml
+
+# The library parses megabytes of schemas again for each document.
+kubernetes_validate.utils.schema_contents = functools.cache(kubernetes_validate.utils.schema_contents)
 
 # The oldest version that the chart allows, and the newest that the schemas know.
 VERSIONS = ["1.27.0", kubernetes_validate.latest_version()]

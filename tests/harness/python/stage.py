@@ -25,10 +25,12 @@ PORTS = range(10_000, 30_000)
 
 def until(condition, what):
     """Returns the first true value of `condition`. `what` is the failure message, or a function that returns it."""
-    end = time.monotonic() + PATIENCE_S
+    began = time.monotonic()
     while not (value := condition()):
-        assert time.monotonic() < end, f"timed out waiting: {what() if callable(what) else what}"
-        time.sleep(0.1)
+        waited_s = time.monotonic() - began
+        assert waited_s < PATIENCE_S, f"timed out waiting: {what() if callable(what) else what}"
+        # Most checks cost a process or a TLS handshake, so long waits check less often.
+        time.sleep(min(max(0.1, waited_s / 10), 0.4))
     return value
 
 

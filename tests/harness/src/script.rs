@@ -26,7 +26,8 @@ pub fn python(root: &Path) -> Command {
     let interpreter =
         env::var_os("ROOKERY_TEST_PYTHON").map_or_else(|| root.join("tests/.venv/bin/python"), PathBuf::from);
     let mut command = Command::new(interpreter);
-    command.env("PYTHONDONTWRITEBYTECODE", "1");
+    // Hundreds of scripts import the same modules, so their bytecode is cached, outside the sources.
+    command.env_remove("PYTHONDONTWRITEBYTECODE").env("PYTHONPYCACHEPREFIX", root.join("target/pycache"));
     command.env("PYTHONPATH", root.join("tests/harness/python"));
     command
 }

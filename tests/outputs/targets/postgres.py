@@ -1,6 +1,7 @@
 """PostgreSQL with TLS and SCRAM."""
 
 import contextlib
+import hashlib
 import json
 import os
 import pathlib
@@ -8,6 +9,7 @@ import pwd
 import shutil
 import signal
 import subprocess
+import tempfile
 
 from stage import HOST, Server, succeed
 
@@ -16,12 +18,32 @@ from targets import PASSWORD, WRONG_PASSWORD
 # Without a unique key, which would hide a row that is sent twice.
 TABLE = "CREATE TABLE readings (arrival bigserial, device text, n integer, padding text)"
 FIELDS = {"device": "device.id", "n": "json.n"}
+INITDB_OPTIONS = ["-Upostgres", "-EUTF8", "--no-locale", "--no-sync", "--auth-local=trust", "--auth-host=scram-sha-256"]
+CACHE = pathlib.Path(__file__).resolve().parents[2] / ".cache"
 
 
 def programs():
     found = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"))
     assert found, "initdb is missing: install the Debian package postgresql"
     return found[-1].parent
+
+
+def initialize(data, through):
+    """Creates a data directory for the owner of its parent. `initdb` is slow, so later cases copy its first result."""
+    initdb = [programs() / "initdb", *INITDB_OPTIONS]
+    key = hashlib.sha256(repr((initdb, initdb[0].stat().st_mtime_ns, os.geteuid())).encode()).hexdigest()
+    template = CACHE / f"postgres-{key[:16]}"
+    if template.exists():
+        succeed("cp", "--archive", template, data)
+        succeed("chown", "--recursive", f"--reference={data.parent}", data)
+        return
+    succeed("setpriv", *through, *initdb, "-D", data, cwd=data.parent)
+    CACHE.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=CACHE) as folder:
+        copy = shutil.copytree(data, pathlib.Path(folder) / "data")
+        # Another case may have been faster.
+        with contextlib.suppress(OSError):
+            copy.rename(template)
 
 
 class Database(Server):
@@ -39,17 +61,7 @@ class Database(Server):
             through = [f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
             for path in own:
                 os.chown(path, user.pw_uid, user.pw_gid)
-        options = [
-            "-U",
-            "postgres",
-            "-E",
-            "UTF8",
-            "--no-locale",
-            "--no-sync",
-            "--auth-local=trust",
-            "--auth-host=scram-sha-256",
-        ]
-        succeed("setpriv", *through, programs() / "initdb", "-D", data, *options, cwd=self.home)
+        initialize(data, through)
         settings = ["--fsync=off", "--ssl=on", f"--ssl_cert_file={own[1]}", f"--ssl_key_file={own[2]}"]
         command = [programs() / "postgres", "-D", data, "-h", HOST, "-p", str(self.port), "-k", self.home, *settings]
         super().__init__(stage, "postgres", command, ending=signal.SIGQUIT, through=through)

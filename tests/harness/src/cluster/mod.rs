@@ -49,8 +49,9 @@ const RUN_WAIT: &str = "120";
 /// How long a health check may take.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum polling interval.
-const LOOK: Duration = Duration::from_millis(50);
+/// The polling interval is a tenth of the time waited so far, within these bounds.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
 
 /// Configuration of a test cluster.
 #[derive(Clone, Debug)]
@@ -462,16 +463,17 @@ pub fn name(node: usize) -> String {
 
 /// Polls a condition until it is true. Returns `false` after `patience`.
 pub fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + patience;
+    let started = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        let waited = started.elapsed();
+        if waited >= patience {
             return false;
         }
         // Each check costs a process or a connection, so pause between checks.
-        std::thread::park_timeout(LOOK);
+        std::thread::park_timeout((waited / 10).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }
 
