@@ -6,9 +6,7 @@ installed and reported.
 """
 
 import asyncio
-import base64
 import contextlib
-import hashlib
 import json
 import random
 import resource
@@ -29,7 +27,7 @@ from raw_mqtt import (
     read_packet_async,
     subscribe,
 )
-from stage import HOST, PATIENCE_S, until
+from stage import HOST, PATIENCE_S, cheap_hash, until
 
 PART = "firmware"
 FILTERS = (f"$me/device/config/{PART}", "$me/device/commands/#")
@@ -40,9 +38,7 @@ PINGREQ = packet(0xC0, b"")
 
 def cheap_password() -> dict[str, Any]:
     """A hash in Mosquitto's format, because a debug build needs too long for a thousand Argon2 hashes."""
-    salt = b"twelve bytes"
-    parts = (salt, hashlib.pbkdf2_hmac("sha512", PASSWORD.encode(), salt, 101))
-    return {"main": {"hash": "$7$101$" + "$".join(base64.b64encode(part).decode() for part in parts)}}
+    return {"main": {"hash": cheap_hash(PASSWORD)}}
 
 
 class SimulatedDevice:

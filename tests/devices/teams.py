@@ -24,7 +24,7 @@ class Team:
     def __init__(self, node, name, devices=1):
         self.node, self.name, self.stage, self.api = node, name, node.stage, Api(node)
         self.devices = [f"{name}-{number}" for number in range(devices)]
-        login = {"passwords": {"main": self.stage.secret(PASSWORD)}}
+        login = {"passwords": self.stage.passwords(PASSWORD)}
         listed = [{"id": it, "name": it} | (login if it == self.devices[0] else {}) for it in self.devices]
         rules = [{"publish": ["files/#"], "subscribe": ["files/#"]}]
         registry = {"id": name, "name": name, "folder": name, "devices": listed, "rules": rules} | login

@@ -29,7 +29,7 @@ class MqttFleet:
 
     def __init__(self, stage, node=None, **sources):
         self.stage, self.node, self.secrets = stage, node or Node(stage).up(), set()
-        passwords = {"main": stage.secret(PASSWORD)}
+        passwords = stage.passwords(PASSWORD)
         topics = ["users/{name}/#", "sites/{label.site}/#"]
         devices = [{"id": "local-id", "name": "local", "passwords": passwords}, {"name": "listed"}]
         self.registry = {"id": REGISTRY, "name": REGISTRY, "passwords": passwords, "devices": devices}

@@ -14,7 +14,7 @@ class Namespace:
         self.apply()
 
     def apply(self, **keys):
-        broker = {"id": self.name, "name": self.name, "passwords": {"main": self.stage.secret(PASSWORD)}} | keys
+        broker = {"id": self.name, "name": self.name, "passwords": self.stage.passwords(PASSWORD)} | keys
         self.node.run("apply", "-f", self.stage.file("namespace.yaml", json.dumps({"brokers": [broker]})))
 
     def bridge(self, output, **keys):

@@ -42,7 +42,7 @@ def payload_of(letter):
 class Plant:
     def __init__(self, stage, node=None):
         self.stage, self.node, self.clients = stage, node or Node(stage).up(), {}
-        passwords = {"main": stage.secret(PASSWORD)}
+        passwords = stage.passwords(PASSWORD)
         devices = [
             {"id": it, "name": name, "labels": {"hall": "north"}, "passwords": passwords}
             for it, name in DEVICES.items()

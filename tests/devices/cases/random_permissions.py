@@ -135,7 +135,7 @@ class World:
 
     def __init__(self, stage, settings):
         node = Node(stage, f"n{next(stage.numbers)}", settings=settings).up()
-        passwords = {"main": stage.secret(PASSWORD)}
+        passwords = stage.passwords(PASSWORD)
         devices = [{"id": it, "name": it, "type": kind, "passwords": passwords} for it, kind in TYPES.items()]
         registries = [
             {"id": REGISTRY, "name": REGISTRY, "passwords": passwords, "devices": devices},

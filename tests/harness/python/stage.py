@@ -1,6 +1,8 @@
 """The resources of one test case: a temporary directory, ports and processes. All are released when the case ends."""
 
+import base64
 import contextlib
+import hashlib
 import itertools
 import json
 import os
@@ -49,6 +51,13 @@ def succeed(*command, **options):
     ended = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **options)
     assert ended.returncode == 0, f"{command} fails:\n{ended.stdout}{ended.stderr}"
     return ended.stdout
+
+
+def cheap_hash(password):
+    """A hash in Mosquitto's format, which costs almost nothing to verify."""
+    salt = b"twelve bytes"
+    parts = (salt, hashlib.pbkdf2_hmac("sha512", password.encode(), salt, 101))
+    return "$7$101$" + "$".join(base64.b64encode(part).decode() for part in parts)
 
 
 def listens(port):
@@ -106,8 +115,9 @@ class Server:
 
 
 class Stage(contextlib.ExitStack):
-    def __init__(self, program):
+    def __init__(self, program, *, has_cheap_hashes=False):
         super().__init__()
+        self.has_cheap_hashes = has_cheap_hashes
         self.program, self.numbers = program, itertools.count(1)
         self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory(prefix="rookery-outputs-")))
         # PostgreSQL may run as another user.
@@ -141,6 +151,10 @@ class Stage(contextlib.ExitStack):
         """Writes a secret to a file, and returns the reference that a fleet file uses."""
         return {"file": str(self.file(f"secret-{next(self.numbers)}", text))}
 
+    def passwords(self, text):
+        """The `passwords` of a fleet file. Argon2 would be a third of a short test, but benchmarks must include it."""
+        return {"main": {"hash": cheap_hash(text)} if self.has_cheap_hashes else self.secret(text)}
+
     def certificate(self):
         """Creates a CA and a certificate for localhost. Returns the paths of the CA, the certificate and its key."""
         number = next(self.numbers)
@@ -167,7 +181,7 @@ def case_stage():
     for ending in (signal.SIGALRM, signal.SIGTERM):
         signal.signal(ending, lambda number, _: sys.exit(f"ended by {signal.Signals(number).name}"))
     signal.alarm(CASE_S)
-    with Stage(pathlib.Path(json.load(sys.stdin)["program"]).resolve()) as stage:
+    with Stage(pathlib.Path(json.load(sys.stdin)["program"]).resolve(), has_cheap_hashes=True) as stage:
         try:
             yield stage
         except BaseException:

@@ -84,7 +84,7 @@ REPORTS = [
 
 
 def who_may_report(stage):
-    login = {"passwords": {"main": stage.secret(PASSWORD)}}
+    login = {"passwords": stage.passwords(PASSWORD)}
     site = Site(
         stage,
         device("meter", hub="d1", site="riga"),
