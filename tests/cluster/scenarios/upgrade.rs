@@ -64,46 +64,65 @@ fn a_rolling_upgrade_to_the_next_release_loses_nothing_acknowledged() {
     upgrade_under_load(&this_release(), &simulated_release(NEWEST_FORMAT, NEWEST_FORMAT + 1));
 }
 
+#[test]
+fn a_rolling_upgrade_to_the_next_release_keeps_the_backlog() {
+    let (old, new) = (this_release(), simulated_release(NEWEST_FORMAT, NEWEST_FORMAT + 1));
+    on_nodes_of(&old.program, Options::three(Way::of_choice()), |cluster| {
+        let mut backlog = run(Backlog::of_new_broker(cluster));
+        upgrade(cluster, &old, &new, |node| run(backlog.publish(node)));
+        run(backlog.fetch(&[0, 1, 2]));
+        expect_old_release_is_refused(cluster, &old, &new);
+    });
+}
+
 pub(super) fn upgrade_under_load(old: &Release, new: &Release) {
     on_nodes_of(&old.program, Options::three(Way::of_choice()), |cluster| {
         let workload = run(Workload::start(std::sync::Arc::clone(cluster), 2));
-        cluster.wait_until("the older format is on record", || formats(cluster) == [old.newest; 3]);
-        // The second node goes back once: the release before can be put back until the last node is new.
-        for (node, release) in [(2, new), (1, new), (1, old), (1, new), (0, new)] {
-            assert_eq!(formats(cluster), [old.newest; 3], "while one node cannot write the newer format");
-            run(workload.flows());
-            exchange(cluster, node, &release.program);
-        }
-        cluster.wait_until("the newer format is written", || formats(cluster) == [new.newest; 3]);
-        let status = cluster.status(0).expect("the node answers");
-        assert!(status.nodes.iter().all(|node| node.newest_format == new.newest));
+        upgrade(cluster, old, new, |_| run(workload.flows()));
         run(workload.flows());
         expect_no_violation(workload);
-
-        // The previous release cannot read the new format, and trying to start it loses no data.
-        let refusal = format!(
-            "the cluster writes format {}, this release writes {} to {}",
-            new.newest, old.oldest, old.newest
-        );
-        is_refused(cluster, 1, &old.program, &refusal);
-        cluster.restart_as(1, &new.program);
-        cluster.wait_until_ready(1);
-        let snapshot = cluster.command(1, &["node", "snapshot"]);
-        assert!(snapshot.status.success(), "{snapshot:?}");
-        exchange(cluster, 1, &new.program);
-        is_refused(cluster, 1, &old.program, &refusal);
-        cluster.restart_as(1, &new.program);
-        cluster.wait_until_ready(1);
-        let states = cluster.equal_states();
-        assert!(states.iter().all(|(_, _, hash)| *hash == states[0].2), "{states:?}");
-
-        // Nor is a new node of the release before let in.
-        let founder = cluster.network().advertised(0);
-        let late = cluster.add(&["--join", &founder]);
-        let log = cluster.node(late);
-        let said = log.log().wait_for(|line| line.contains(&refusal));
-        assert!(said.is_some(), "the node says why it is not let in:\n{}", log.log().tail(20));
+        expect_old_release_is_refused(cluster, old, new);
     });
+}
+
+/// Upgrades one node at a time. `before_stop` is called with the node that stops next.
+fn upgrade(cluster: &Cluster, old: &Release, new: &Release, mut before_stop: impl FnMut(usize)) {
+    cluster.wait_until("the older format is on record", || formats(cluster) == [old.newest; 3]);
+    // The second node goes back once: the release before can be put back until the last node is new.
+    for (node, release) in [(2, new), (1, new), (1, old), (1, new), (0, new)] {
+        assert_eq!(formats(cluster), [old.newest; 3], "while one node cannot write the newer format");
+        before_stop(node);
+        exchange(cluster, node, &release.program);
+    }
+    cluster.wait_until("the newer format is written", || formats(cluster) == [new.newest; 3]);
+    let status = cluster.status(0).expect("the node answers");
+    assert!(status.nodes.iter().all(|node| node.newest_format == new.newest));
+}
+
+fn expect_old_release_is_refused(cluster: &Cluster, old: &Release, new: &Release) {
+    // The previous release cannot read the new format, and trying to start it loses no data.
+    let refusal = format!(
+        "the cluster writes format {}, this release writes {} to {}",
+        new.newest, old.oldest, old.newest
+    );
+    is_refused(cluster, 1, &old.program, &refusal);
+    cluster.restart_as(1, &new.program);
+    cluster.wait_until_ready(1);
+    let snapshot = cluster.command(1, &["node", "snapshot"]);
+    assert!(snapshot.status.success(), "{snapshot:?}");
+    exchange(cluster, 1, &new.program);
+    is_refused(cluster, 1, &old.program, &refusal);
+    cluster.restart_as(1, &new.program);
+    cluster.wait_until_ready(1);
+    let states = cluster.equal_states();
+    assert!(states.iter().all(|(_, _, hash)| *hash == states[0].2), "{states:?}");
+
+    // Nor is a new node of the release before let in.
+    let founder = cluster.network().advertised(0);
+    let late = cluster.add(&["--join", &founder]);
+    let log = cluster.node(late);
+    let said = log.log().wait_for(|line| line.contains(&refusal));
+    assert!(said.is_some(), "the node says why it is not let in:\n{}", log.log().tail(20));
 }
 
 #[test]
