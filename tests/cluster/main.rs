@@ -1,7 +1,7 @@
 //! Fault injection tests on clusters of real processes. [`workload`] drives clients, [`nemesis`] injects faults,
 //! [`history`] records client events, [`checker`] verifies the guarantees, and [`scenarios`] holds the tests.
 //! `ROOKERY_CLUSTER_NETWORK` is `netns` or `proxy`. The random run reads `ROOKERY_CLUSTER_SEED`,
-//! `ROOKERY_CLUSTER_SECONDS` and `ROOKERY_CLUSTER_NODES`; the subscribe-then-publish loop reads
+//! `ROOKERY_CLUSTER_SECONDS` and `ROOKERY_CLUSTER_NODES`; the loops of subscriptions and of last wills read
 //! `ROOKERY_CLUSTER_ITERATIONS`.
 //!
 //! # Which test attacks which promise
@@ -30,7 +30,7 @@
 //! | rights and revocation | `revocation_ends_sessions_on_every_node`, `a_rule_that_goes_and_comes_back_counts_on_every_node` |
 //! | a minority is fenced | `a_cut_off_follower_is_fenced`, `a_cut_off_leader_is_fenced`, `a_link_that_is_broken_one_way_counts_as_broken`, `of_two_nodes_that_cannot_reach_each_other_one_steps_back`, `a_node_that_slept_acknowledges_nothing_stale`; `liveness::simulation` in the package `cluster` |
 //! | a slow link never stops replication | `scenarios::slow_links` |
-//! | one sick node harms nothing else | `one_sick_node_harms_nothing_else` |
+//! | one sick node harms nothing else | `one_sick_node_harms_nothing_else`, `a_leader_whose_data_directory_hangs_is_replaced_and_stays_alive`, `followers_depose_a_slow_or_unreachable_leader` |
 //! | faults make no healthy device silent | `workload::silence` in `random_faults_break_no_promise` and `one_sick_node_harms_nothing_else` |
 //! | memory is bounded | `hostile` in `tests/mqtt` |
 

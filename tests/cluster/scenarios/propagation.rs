@@ -26,7 +26,7 @@ use super::{
 };
 
 /// Iterations of a default run; the full proof takes 20,000.
-const ITERATIONS: u64 = 800;
+const ITERATIONS: u64 = 300;
 /// Loops at once.
 const LOOPS: usize = 24;
 

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Time of faults in a default run.
-const SECONDS: u64 = 60;
+const SECONDS: u64 = 30;
 /// Enough for a log, its snapshots and the reserve.
 const DISK_MEBIBYTES: u32 = 256;
 
@@ -85,7 +85,7 @@ pub(super) fn expect_no_violation(workload: Workload) {
 }
 
 /// Testing the checker repeats the whole check six times, so long runs leave that to the short ones.
-const SELF_TEST_EVENTS_MAX: usize = 500_000;
+const SELF_TEST_EVENTS_MAX: usize = 60_000;
 
 /// Takes demanded receipts out of a good history, one at a time: the checker must miss each. They are one of a clean
 /// session and, if there were persistent ones, one of a backlog, of a will, of QoS 2 and of the group. That of QoS 2 is

@@ -36,7 +36,7 @@ use crate::{
 const FAULT_DURATION: Duration = Duration::from_secs(20);
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The faults of an untimed run, or the first `ROOKERY_CLUSTER_BASIC_FAULTS` of them. They hit the catalog's leader.
+/// The faults of an untimed run. They hit the catalog's leader.
 const BASIC_FAULTS: &[Sickness] = &[
     Sickness::Disk(DiskFault { operation: Operation::Fsync, effect: Effect::Hangs, path: ALL_STORAGE }),
     Sickness::Clock(YEAR_S),
@@ -78,8 +78,7 @@ fn one_sick_node_harms_nothing_else() {
         let workload = run(Workload::start(Arc::clone(cluster), seed));
         wait_until_recovered(cluster);
         if total.is_zero() {
-            let count = variable("ROOKERY_CLUSTER_BASIC_FAULTS", u64::MAX) as usize;
-            for sickness in BASIC_FAULTS.iter().copied().take(count).filter(is_possible) {
+            for sickness in BASIC_FAULTS.iter().copied().filter(is_possible) {
                 endure(&workload, &probe, sickness, cluster.leader(0));
             }
         }

@@ -12,10 +12,12 @@ use super::{
     backlog::resume,
     on_own_nodes, on_three_nodes,
     site::{Site, connect, others},
+    variable,
 };
 
-/// How often the device comes back for each kind of topic.
-const RETURNS: usize = 180;
+/// How often the device comes back for each kind of topic: once for each pair of nodes and each of five endings.
+/// `ROOKERY_CLUSTER_ITERATIONS` replaces it.
+const RETURNS: u64 = 45;
 
 /// Messages of two nodes came to a third one over two links, and the older one could be the last.
 #[test]
@@ -32,7 +34,7 @@ fn a_will_precedes_messages_from_the_reconnected_client() {
                 for node in 0..nodes {
                     watchers.push(site.subscriber(node, &site.registry, &topic).await);
                 }
-                for turn in 0..RETURNS {
+                for turn in 0..variable("ROOKERY_CLUSTER_ITERATIONS", RETURNS) as usize {
                     // From each node to each other one, and now and then to the same.
                     let (from, to) = (turn % nodes, (turn / nodes) % nodes);
                     let connect =

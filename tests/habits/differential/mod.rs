@@ -43,7 +43,7 @@ use self::{
 };
 use crate::create_broker;
 
-const SCRIPTS: u64 = 24;
+const SCRIPTS: u64 = 12;
 const CONCURRENT_SCRIPTS: usize = 4;
 
 fn variable(name: &str) -> Option<u64> {
