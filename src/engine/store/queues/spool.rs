@@ -28,6 +28,9 @@ use crate::mqtt::qos::QoS;
 
 /// The budget cost of looking up one subscriber in the catalog.
 const LOOKUP_BYTES: usize = 256;
+/// Every partition can get its own copy of a broadcast, so a round of messages shrinks with the free memory, like a
+/// round of pages. With this factor, it is the whole budget of a turn while memory is free.
+const MESSAGE_ROUND_FACTOR: usize = 2;
 /// Progress is reported at once after this fraction of a space's window, because publishers may be waiting for room.
 const REPORTED_WINDOW_FRACTION: u64 = 4;
 
@@ -86,9 +89,10 @@ impl SpoolReader {
         self.seen = self.seen.max(applied).max(catalog.spool_taken(turn.partition));
         let mut commands = Vec::new();
         let mut items = catalog.spool_after(self.seen).peekable();
-        let mut page_bytes = 0;
+        let (mut page_bytes, mut message_bytes, round_bytes) = (0, 0, round_bytes_max(turn));
         while let Some(&(stamp, item)) = items.peek()
-            && page_bytes < round_bytes_max(turn)
+            && page_bytes < round_bytes
+            && message_bytes < MESSAGE_ROUND_FACTOR * round_bytes
             && turn.step()
             && let Some(copies) = self.find_copies(stamp, item, turn, known)
         {
@@ -104,6 +108,8 @@ impl SpoolReader {
             take(stamp, item, turn, &copies, &self.ids, &mut commands);
             if let SpoolItem::Subscribed { .. } = &**item {
                 page_bytes += appended_bytes(&commands[earlier..]);
+            } else {
+                message_bytes += appended_bytes(&commands[earlier..]);
             }
         }
         self.has_more = items.peek().is_some();

@@ -33,11 +33,11 @@ use crate::store::queues::{Fetch, FetchKind, QueueDirectory, QueuedAmount};
 use crate::store::wire::queue::decode_batch;
 
 /// A node whose catalog does not change.
-struct FleetNode(Catalog, Matches<SessionId>);
+struct FleetNode(Catalog, Matches<SessionId>, Option<u64>);
 
 impl FleetNode {
     fn new(fleet: &SleepingFleet) -> Self {
-        Self(fleet.catalog.clone(), fleet.subscribers())
+        Self(fleet.catalog.clone(), fleet.subscribers(), None)
     }
 
     /// The queues of partition 0.
@@ -73,6 +73,10 @@ impl QueueDirectory for FleetNode {
 
     fn now(&self) -> Timestamp {
         at(0)
+    }
+
+    fn unsaved_bytes_max(&self) -> Option<u64> {
+        self.2
     }
 
     fn report_taken(&self, _: Vec<(u16, Stamp)>, _: bool) {}
@@ -165,6 +169,22 @@ fn a_stored_broadcast_reaches_every_queue_in_bounded_turns() {
         (of_turn, of_publisher)
     });
     assert_eq!(work[0], work[1]);
+}
+
+/// Each partition proposed 512 KiB of last wills at once, however little memory the node had.
+#[test]
+fn a_round_of_stored_messages_shrinks_with_the_free_memory() {
+    let mut fleet = SleepingFleet::new(2, QoS::AtLeastOnce);
+    (0..20).for_each(|_| fleet.broadcast(vec![0; 50_000].into()));
+    let messages = [None, Some(2 << 20)].map(|unsaved_bytes_max| {
+        let node = FleetNode(fleet.catalog.clone(), fleet.subscribers(), unsaved_bytes_max);
+        let mut reader = SpoolReader::default();
+        reader.has_more = true;
+        let read = |turn: &mut LeaderTurn<'_>| reader.read(turn, &mut BTreeMap::new(), Some(0));
+        let (_, commands) = run_turns(&node, &empty_partition(), 0, read);
+        commands.iter().filter(|it| matches!(it, QueueCommand::Append(..))).count()
+    });
+    assert_eq!(messages, [11, 3]);
 }
 
 /// All partitions applied a broadcast at the same moment, so other messages waited for the whole fleet.
