@@ -127,6 +127,11 @@ impl Outgoing {
         of_sessions.or_else(|| route.groups.iter().find_map(of_group))
     }
 
+    /// Whether publishers must wait for the link to a node.
+    pub fn pauses_publishers(&self, node_id: u64) -> bool {
+        self.nodes.iter().any(|node| node.node_id == node_id && self.pause_limits.are_exceeded_by(node))
+    }
+
     /// Whether a node is connected, and whether it has room.
     pub fn state(&mut self, node_id: u64) -> (bool, bool) {
         let (limit, shared) = (self.shared.backlog_bytes_max(), &self.shared);

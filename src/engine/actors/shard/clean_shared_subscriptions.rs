@@ -31,6 +31,19 @@ const BUSY_HOPS_MAX: u8 = 2;
 /// After this many hops a message is dropped. Only members that have just disconnected cause so many hops.
 const HOPS_MAX: u8 = 64;
 
+/// The members that cannot take a message at once, best first. Congested nodes come late, because publishers pause only
+/// if all members are on such nodes, and nothing pauses a message that is passed on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fallback {
+    Busy,
+    /// A member on this node, where the tenant is congested.
+    BehindArrears,
+    BusyBehindArrears,
+    OnCongestedPeer,
+    /// A member that would soon be closed as slow.
+    HalfFull,
+}
+
 /// Distributes the messages of shared subscriptions that have no queue.
 pub struct CleanSharedSubscriptions<'a> {
     pub(super) shard: &'a mut ShardState,
@@ -61,8 +74,7 @@ impl CleanSharedSubscriptions<'_> {
         self.send_to_member(&group.members[position], room, assigned, pending)
     }
 
-    /// The first member from `first` on that has room or, failing that, the first member that can buffer the message.
-    /// Members on a node where the tenant is congested come last, because publishers pause only if there is no other.
+    /// The first member from `first` on that has room or, failing that, the first of the best [`Fallback`].
     #[inline]
     fn choose(
         &mut self,
@@ -75,7 +87,7 @@ impl CleanSharedSubscriptions<'_> {
         // The publisher has already waited for room on the link, and a passed-on message is already in memory. But
         // nothing slows the sender of passed-on messages, so those with QoS 0 keep to the link's limit.
         let may_exceed_link = assigned.hops > 0 && message.qos != QoS::AtMostOnce;
-        let (mut busy, mut congested) = (None, None);
+        let mut best: Option<(Fallback, (usize, Room))> = None;
         for (position, member) in group.from(first) {
             let room = match member.node_id.map(|node_id| self.shard.nodes.state(node_id)) {
                 Some((true, true)) => Room::Now,
@@ -87,19 +99,44 @@ impl CleanSharedSubscriptions<'_> {
                 None if usize::from(member.slot.shard) < self.shard.shards.len() => Room::Now,
                 None => Room::Never,
             };
-            match room {
-                Room::Never => {}
-                _ if self.shard.paused_tenants.is_congested_on(self.shard.sender.tenant, member.node_id) => {
-                    congested = congested.or(Some((position, Room::Later)));
-                }
-                Room::Now => return Some((position, room)),
-                Room::Later => busy = busy.or(Some((position, room))),
+            if room == Room::Never {
+                continue;
+            }
+            let is_congested = self.is_congested(member.node_id);
+            if room == Room::Now && !is_congested {
+                return Some((position, room));
+            }
+            let fallback = self.fallback(member, room, is_congested);
+            if best.is_none_or(|(known, _)| fallback < known) {
+                best = Some((fallback, (position, room)));
             }
         }
-        let busy = busy.or(congested);
+        let busy = best.map(|(_, chosen)| chosen);
         let is_lost = busy.is_none() && message.qos != QoS::AtMostOnce;
         self.shard.handle().counters.group_messages_dropped.add(is_lost.into());
         busy
+    }
+
+    fn fallback(&mut self, member: &ConnectedMember, room: Room, is_congested: bool) -> Fallback {
+        match (member.node_id, room) {
+            (Some(_), _) if is_congested => Fallback::OnCongestedPeer,
+            (None, Room::Now) => Fallback::BehindArrears,
+            (None, _) if self.is_half_full(member.slot.into()) => Fallback::HalfFull,
+            (None, _) if is_congested => Fallback::BusyBehindArrears,
+            _ => Fallback::Busy,
+        }
+    }
+
+    fn is_half_full(&mut self, target: LocalSlot) -> bool {
+        let limits = self.shard.window_limits();
+        let (messages, bytes) = self.shard.get(target).map_or((0, 0), |outbox| outbox.queued());
+        messages > limits.messages_max / 2 || bytes > limits.bytes_max / 2
+    }
+
+    #[inline]
+    fn is_congested(&self, node_id: Option<u64>) -> bool {
+        self.shard.paused_tenants.is_congested_on(self.shard.sender.tenant, node_id)
+            || node_id.is_some_and(|node_id| self.shard.nodes.pauses_publishers(node_id))
     }
 
     /// Whether a connection of this shard can accept a message of about this size. A connection whose queue is full is
@@ -321,6 +358,6 @@ mod tests {
             node.shard.clean_shared_subscriptions().choose(&group, 0, &assigned)
         };
         assert_eq!(choose_after_report_of(2), Some((1, Room::Now)));
-        assert_eq!(choose_after_report_of(3), Some((0, Room::Later)));
+        assert_eq!(choose_after_report_of(3), Some((0, Room::Now)));
     }
 }
