@@ -24,6 +24,8 @@ pub struct MemoryAllowance {
     pub measure_after_bytes: u64,
     /// The total of all [`MemoryHold`]s.
     pub held_bytes_max: u64,
+    /// The bytes that may be spent beyond the credit, by work that needs none.
+    pub overdraft_bytes_max: usize,
 }
 
 /// What a node does if its socket buffers are large because clients send faster than it reads.
@@ -42,6 +44,9 @@ pub struct MemoryBudget {
     /// A charge that takes the credit down to this level requests a measurement.
     measure_at: AtomicI64,
     measurement_due: Notify,
+    /// Below this credit, all messages wait for the next measurement.
+    credit_min: AtomicI64,
+    renewed: Notify,
     held: AtomicU64,
     promised: AtomicU64,
     held_max: AtomicU64,
@@ -58,6 +63,8 @@ impl Default for MemoryBudget {
             credit: AtomicI64::new(i64::MAX),
             measure_at: AtomicI64::new(0),
             measurement_due: Notify::new(),
+            credit_min: AtomicI64::new(i64::MIN),
+            renewed: Notify::new(),
             held: AtomicU64::new(0),
             promised: AtomicU64::new(0),
             held_max: AtomicU64::new(u64::MAX),
@@ -78,7 +85,9 @@ impl MemoryBudget {
         let credit = signed(allowance.credit_bytes);
         self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
         self.credit.store(credit, Ordering::Relaxed);
+        self.credit_min.store(-signed(allowance.overdraft_bytes_max), Ordering::Relaxed);
         self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
+        self.renewed.notify_waiters();
         self.room_to_hold.notify_waiters();
     }
 
@@ -104,9 +113,18 @@ impl MemoryBudget {
         usize::try_from(self.credit.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    /// The bytes that were spent beyond the credit since the last measurement.
-    pub fn overdraft(&self) -> usize {
-        usize::try_from(self.credit.load(Ordering::Relaxed).saturating_neg()).unwrap_or(0)
+    /// Whether so much has started since the last measurement that all messages must wait for the next.
+    #[inline]
+    pub fn is_overdrawn(&self) -> bool {
+        self.credit.load(Ordering::Relaxed) < self.credit_min.load(Ordering::Relaxed)
+    }
+
+    /// Completes at once, or with the next measurement.
+    pub async fn until_not_overdrawn(&self) {
+        let renewed = self.renewed.notified();
+        if self.is_overdrawn() {
+            renewed.await;
+        }
     }
 
     /// Spends credit, even if there is none left.
@@ -227,7 +245,12 @@ mod tests {
 
     fn budget(credit_bytes: u64, measure_after_bytes: u64) -> Arc<MemoryBudget> {
         let budget = Arc::new(MemoryBudget::default());
-        budget.renew(MemoryAllowance { credit_bytes, measure_after_bytes, held_bytes_max: 100 });
+        budget.renew(MemoryAllowance {
+            credit_bytes,
+            measure_after_bytes,
+            held_bytes_max: 100,
+            overdraft_bytes_max: 10,
+        });
         budget
     }
 
@@ -243,6 +266,24 @@ mod tests {
             budget.charge(5000);
             assert!(budget.until_measurement_due().now_or_never().is_none());
         }
+    }
+
+    /// Other nodes sent a quarter of a small node's memory before its report of a congestion reached them.
+    #[test]
+    fn work_beyond_the_overdraft_waits_for_the_next_measurement() {
+        let budget = budget(100, 50);
+        budget.charge(110);
+        assert!(budget.until_not_overdrawn().now_or_never().is_some());
+        budget.charge(1);
+        let mut waiting = pin!(budget.until_not_overdrawn());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        budget.renew(MemoryAllowance {
+            credit_bytes: 0,
+            measure_after_bytes: 1,
+            held_bytes_max: 0,
+            overdraft_bytes_max: 0,
+        });
+        assert!(waiting.now_or_never().is_some());
     }
 
     /// A queue that was emptied while its page waited for credit kept the promise until its next message.

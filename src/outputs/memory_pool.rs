@@ -18,7 +18,7 @@ const SHORTAGE_DIVISOR: usize = 4;
 /// The pool is at most this part of the node's memory limit.
 const NODE_LIMIT_DIVISOR: u64 = 16;
 /// Each overdraft is this part of what the node's credit may be overdrawn.
-const OVERDRAFT_DIVISOR: usize = 4;
+const OVERDRAFT_DIVISOR: usize = 2;
 
 pub(crate) struct MemoryPool {
     configured: usize,

@@ -33,7 +33,12 @@ async fn outcomes(
     requests: impl IntoIterator<Item = Request<Body>>,
 ) -> Vec<(u64, Option<Code>)> {
     let (budget, held_bytes_max) = (Arc::new(MemoryBudget::default()), held_bytes_max as u64);
-    budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
+    budget.renew(MemoryAllowance {
+        credit_bytes: 0,
+        measure_after_bytes: 1,
+        held_bytes_max,
+        overdraft_bytes_max: usize::MAX,
+    });
     let handler = move |request: Request<Body>| async move {
         if request.headers().contains_key(CONVERTS) {
             request.extensions().get::<ConversionFlag>().unwrap().begin();

@@ -104,6 +104,7 @@ impl NodeCensus {
             // Early enough that nobody waits for the measurement on a node with free memory.
             measure_after_bytes: (credit_bytes / 2).max(memory.unmeasured_bytes_min()).min(recount_bytes),
             held_bytes_max: memory.held_bytes_max(),
+            overdraft_bytes_max: memory.overdraft_bytes_max(),
         });
         let shed = connections_to_shed(memory, self.holdings().collect());
         let by_tenant =
@@ -120,7 +121,6 @@ impl NodeCensus {
             spare_credit_bytes: spare_bytes.div_ceil(shard_count),
             heavy_tenants: Arc::new(heavy_tenants),
             arrears_bytes_max: memory.arrears_bytes_max() / shards.len(),
-            overdraft_bytes_max: memory.overdraft_bytes_max(),
             link_window_bytes: memory.link_window_bytes(),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),

@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn the_pool_grows_only_as_far_as_the_last_measurement_allows() {
         let pool = Arc::<ReadAheadPool>::default();
-        let memory = MemoryUse { used_bytes: 55_000_000, limit_bytes: 100_000_000 };
+        let memory = MemoryUse { used_bytes: 35_000_000, limit_bytes: 100_000_000 };
         pool.fit_into(memory);
         let reader = reader(&pool, "a", 9_000_000);
         assert_eq!(reader.room(false), 1_000_000);

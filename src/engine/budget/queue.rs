@@ -50,7 +50,12 @@ mod tests {
     #[test]
     fn work_is_admitted_in_order_and_one_piece_always_runs() {
         let budget = Arc::new(MemoryBudget::default());
-        budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max: 100 });
+        budget.renew(MemoryAllowance {
+            credit_bytes: 0,
+            measure_after_bytes: 1,
+            held_bytes_max: 100,
+            overdraft_bytes_max: usize::MAX,
+        });
         let queue = HoldQueue::new(&budget);
         let [runner, _beside] = [60, 30].map(|bytes| queue.admit(bytes).now_or_never().unwrap());
         let [mut large, mut small] = [500, 1].map(|bytes| queue.admit(bytes).boxed());

@@ -140,7 +140,9 @@ impl MemoryUse {
 
     /// How many bytes work that needs no credit may take beyond it, before it waits for the next measurement.
     pub fn overdraft_bytes_max(self) -> usize {
-        let bytes = (self.room_for_buffers() / 2).max(self.work_bytes_min()).max(self.unmeasured_bytes_min());
+        let bytes = (self.room_for_buffers() / COPIES_PER_READ)
+            .max(self.work_bytes_min() / 2)
+            .max(self.unmeasured_bytes_min());
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 

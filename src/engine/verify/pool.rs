@@ -356,7 +356,12 @@ mod tests {
         // Each of 32 threads took 19 MiB, which got a node of 512 MiB killed.
         for (held_bytes_max, admitted) in [(0, 1), (39, 3), (1000, 8)] {
             let (budget, mut queues) = (Arc::new(MemoryBudget::default()), Queues::default());
-            budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
+            budget.renew(MemoryAllowance {
+                credit_bytes: 0,
+                measure_after_bytes: 1,
+                held_bytes_max,
+                overdraft_bytes_max: usize::MAX,
+            });
             let job = || HashJob { since: None, memory_bytes: 10, work: Box::new(|| ()) };
             queues.good.extend((0..8).map(|number| (number, job())));
             let running: Vec<_> = std::iter::from_fn(|| queues.take_next(&budget)).collect();
@@ -368,7 +373,12 @@ mod tests {
     async fn all_threads_work_again_once_memory_is_free() {
         let budget = Arc::new(MemoryBudget::default());
         let allow = |held_bytes_max| {
-            budget.renew(MemoryAllowance { credit_bytes: 0, measure_after_bytes: 1, held_bytes_max });
+            budget.renew(MemoryAllowance {
+                credit_bytes: 0,
+                measure_after_bytes: 1,
+                held_bytes_max,
+                overdraft_bytes_max: usize::MAX,
+            });
         };
         allow(0);
         let pool = HashPool::start(PoolSettings { threads: 4, queue_max: 10 }, Arc::clone(&budget)).unwrap();

@@ -115,6 +115,12 @@ impl PeerService for Peers {
                 }
                 shard.push_when_room(batch).await;
             }
+            // The link can bring much more while a report of a congestion is on its way.
+            let budget = &shards[0].budget;
+            budget.charge(chunk.len());
+            if budget.is_overdrawn() {
+                budget.until_not_overdrawn().await;
+            }
         })
     }
 

@@ -102,8 +102,10 @@ async fn a_message_that_its_publisher_has_paid_for_does_not_wait_again() {
     node.shard.handle().push(ShardBatch { is_paid: true, ..tenant.batch(5, 1000) });
     node.turn();
     assert_eq!(node.shard.paid_bytes(), 3000 * 1128);
-    node.measure(99).await;
-    while node.turn() {}
+    for _ in 0..2 {
+        node.renew_without_credit();
+        while node.turn() {}
+    }
     assert_eq!(node.sent_messages(), 5000);
 }
 
@@ -118,7 +120,10 @@ async fn full_arrears_are_delivered_without_credit() {
     node.shard.credit.turn_bytes_max = 500_000;
     node.shard.handle().push(modest.batch(1, 20));
     (0..20).for_each(|_| node.shard.handle().push(flooding.batch(10, 20)));
-    while node.turn() {}
+    for _ in 0..3 {
+        while node.turn() {}
+        node.renew_without_credit();
+    }
     assert!((50_000..100_000).contains(&node.shard.arrears.bytes()));
     assert!(flooding.has_received(&mut node) && !modest.has_received(&mut node));
 }
@@ -134,9 +139,8 @@ async fn full_arrears_overdraw_the_credit_only_until_a_measurement_is_due() {
     node.shard.handle().push(tenant.batch(1000, 100));
     while node.turn() {}
     let sent = node.sent_messages();
-    assert!((2500..5000).contains(&sent), "{sent}");
-    node.measure(80).await;
-    node.shard.arrears.bytes_max = 100_000;
+    assert!((1300..3500).contains(&sent), "{sent}");
+    node.renew_without_credit();
     while node.turn() {}
     assert!(node.sent_messages() > sent);
 }

@@ -197,7 +197,6 @@ impl ShardState {
     #[cold]
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
         self.renew_credit(verdict.is_credit_withheld);
-        self.credit.overdraft_bytes_max = verdict.overdraft_bytes_max;
         self.credit.lagging_tenants = verdict.lagging_tenants;
         self.credit.heavy_tenants = verdict.heavy_tenants;
         self.credit.spare_bytes = verdict.spare_credit_bytes;

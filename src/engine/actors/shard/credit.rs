@@ -61,10 +61,10 @@ impl ShardState {
         self.credit.borrowed <= 0 && self.handle().budget.credit() == 0
     }
 
-    /// Whether so much has started since the last measurement that messages must wait for the next.
+    /// Whether the shard has no credit at hand, and the node has overdrawn its own.
     #[inline]
     pub(super) fn awaits_measurement(&self) -> bool {
-        self.credit.borrowed <= 0 && self.handle().budget.overdraft() > self.credit.overdraft_bytes_max
+        self.credit.borrowed <= 0 && self.handle().budget.is_overdrawn()
     }
 
     /// Whether the shard has credit at hand, so that small messages need no further check.

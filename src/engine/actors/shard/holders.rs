@@ -100,8 +100,6 @@ pub struct MemoryVerdict {
     pub heavy_tenants: Arc<HashSet<TenantKey>>,
     /// How much memory each shard's arrears may take while they wait for credit.
     pub arrears_bytes_max: usize,
-    /// See [`crate::domain::memory::MemoryUse::overdraft_bytes_max`].
-    pub overdraft_bytes_max: usize,
     /// See [`crate::domain::memory::MemoryUse::link_window_bytes`].
     pub link_window_bytes: usize,
     /// Whether to free the pooled buffers.

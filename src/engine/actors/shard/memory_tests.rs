@@ -22,6 +22,7 @@ use crate::actors::memory_control::{NodeCensus, StorageWork};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::space::traffic::{Presence, TenantKey, Traffic};
+use crate::budget::MemoryAllowance;
 use crate::domain::memory::{LARGE_PACKET_BYTES, MemoryUse};
 use crate::domain::shedding::BacklogLimit;
 use crate::domain::window::WindowLimits;
@@ -97,6 +98,16 @@ impl SmallNode {
     pub fn exhaust_credit(&mut self) {
         let borrowed = usize::try_from(self.shard.credit.borrowed).unwrap_or(0);
         self.shard.charge(self.shard.handle().budget.credit() + borrowed + 1);
+    }
+
+    /// Ends an overdraft, and leaves the shard's other limits as they are.
+    pub fn renew_without_credit(&mut self) {
+        self.shard.handle().budget.renew(MemoryAllowance {
+            credit_bytes: 0,
+            measure_after_bytes: 1,
+            held_bytes_max: 0,
+            overdraft_bytes_max: 1_500_000,
+        });
     }
 
     pub fn clients(&mut self, count: usize) -> Vec<TestClient> {
@@ -319,7 +330,7 @@ async fn small_messages_need_credit_only_in_a_tenant_whose_subscribers_lag() {
 /// Small messages took 60 MiB before a measurement could find that their subscribers lag.
 #[tokio::test]
 async fn small_messages_wait_for_a_measurement_once_the_credit_is_overdrawn() {
-    for (used_percent, overdraft_bytes) in [(35, 20_000_000), (80, 3_000_000)] {
+    for (used_percent, overdraft_bytes) in [(35, 10_000_000), (80, 1_500_000)] {
         let mut node = SmallNode::new();
         let (publisher, link) = node.clients(1).remove(0);
         node.measure(used_percent).await;

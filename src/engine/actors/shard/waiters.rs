@@ -145,9 +145,7 @@ pub(super) struct ShardCredit {
     /// Set while consecutive measurements grant no credit at all.
     pub withheld_since_tick: Option<u32>,
     pub waiters: CreditQueue,
-    /// Once the node has overdrawn its credit by more, messages wait for the next measurement.
-    pub overdraft_bytes_max: usize,
-    /// The publishers that wait for it.
+    /// The publishers that wait because the node has overdrawn its credit.
     pub awaiting_measurement: Vec<LocalSlot>,
     /// The tenants whose small messages need credit too.
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
@@ -166,7 +164,6 @@ impl Default for ShardCredit {
             turn_bytes_max: TURN_BYTES_MAX,
             withheld_since_tick: None,
             waiters: CreditQueue::default(),
-            overdraft_bytes_max: usize::MAX,
             awaiting_measurement: Vec::new(),
             lagging_tenants: Arc::default(),
             spare_bytes: 0,

@@ -43,7 +43,12 @@ impl World {
     }
 
     fn set_credit(&self, credit_bytes: u64) {
-        let allowance = MemoryAllowance { credit_bytes, measure_after_bytes: 1, held_bytes_max: u64::MAX };
+        let allowance = MemoryAllowance {
+            credit_bytes,
+            measure_after_bytes: 1,
+            held_bytes_max: u64::MAX,
+            overdraft_bytes_max: usize::MAX,
+        };
         self.environment.budget().renew(allowance);
         shard::current().borrow_mut().charge(1 << 20);
         self.environment.shards[0].control(shard::Control::Continue);
