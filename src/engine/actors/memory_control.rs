@@ -124,6 +124,7 @@ impl NodeCensus {
             link_window_bytes: memory.link_window_bytes(),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
+            tolerates_refills: memory.tolerates_refills(),
             read_ahead: Vec::new(),
             shed: Vec::new(),
         };

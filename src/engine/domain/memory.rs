@@ -4,6 +4,8 @@
 const SCARCE_PERCENT: u64 = 65;
 /// Credit runs out as the usage approaches this. From here on, stalled clients are shed.
 const BACKPRESSURE_PERCENT: u64 = 75;
+/// Below this usage, the subscribers of a lagging tenant count as stalled only if they stop reading.
+const PATIENCE_PERCENT: u64 = 80;
 /// From this usage on, stored messages and commands cannot grow.
 const DATA_PERCENT: u64 = 85;
 /// From this usage on, the node accepts no new connections or subscriptions.
@@ -95,6 +97,12 @@ impl MemoryUse {
     /// Whether the node applies backpressure.
     pub fn is_low(self) -> bool {
         self.room_for_buffers() == 0
+    }
+
+    /// Whether the backlogs of a lagging tenant may fail to shrink. All its messages wait, so only the few that each
+    /// tick lets through refill them.
+    pub fn tolerates_refills(self) -> bool {
+        self.used_bytes < self.percent_of_limit(PATIENCE_PERCENT)
     }
 
     /// By how many bytes the buffers of connections may grow.

@@ -1,5 +1,7 @@
 //! Weighs the connections that have pending data, and applies the node's verdict after a measurement.
 
+use std::sync::Arc;
+
 use super::buffer::BufferPool;
 use super::holders::{Holder, MemoryVerdict, ShardCensus};
 use super::inbox::INBOX_BYTES_MAX;
@@ -31,6 +33,8 @@ struct CensusTime {
     /// For how long measurements have granted no credit, if the last one has not.
     ticks_without_credit: Option<u32>,
     is_short_of_memory: bool,
+    /// Whether the connection's backlog may fail to shrink.
+    is_refill_tolerated: bool,
 }
 
 /// Whether the client has kept a large packet incomplete for too long. The time restarts while the server is not
@@ -77,7 +81,7 @@ impl Holder {
     /// a backlog, so it would withhold the credit from all other clients permanently.
     fn check_falls_behind(&mut self, outbox: &Outbox, link: &Link, is_large: bool, time: CensusTime) -> bool {
         let has_settled = time.ticks_without_credit.is_some_and(|ticks| ticks >= SETTLING_TICKS);
-        let is_excused = !has_settled || !is_large || is_output_held_up(link);
+        let is_excused = !has_settled || !is_large || time.is_refill_tolerated || is_output_held_up(link);
         let smallest =
             self.backlog.value.filter(|_| !is_excused).unwrap_or(u64::MAX).min(outbox.bytes() as u64);
         self.backlog.check_unchanged_ticks(smallest, is_excused, time.tick) >= BACKLOG_TICKS_MAX
@@ -175,12 +179,15 @@ impl ShardState {
     pub(super) fn take_census(&mut self) -> ShardCensus {
         let (mut census, tick) = (ShardCensus::default(), self.tick());
         let ticks_without_credit = self.credit.withheld_since_tick.map(|since| tick.wrapping_sub(since));
-        let time = CensusTime { tick, ticks_without_credit, is_short_of_memory: self.is_short_of_memory() };
+        let is_short_of_memory = self.is_short_of_memory();
+        let tolerated = self.credit.tolerates_refills.then(|| Arc::clone(&self.credit.lagging_tenants));
         let plain_bytes_max = self.plain_limit();
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain_mut(|holder| {
             let Some(outbox) = self.get(holder.target) else { return false };
             let link = outbox.link.clone().filter(|link| !link.is_closing());
+            let is_refill_tolerated = tolerated.as_ref().is_some_and(|it| it.contains(&outbox.tenant()));
+            let time = CensusTime { tick, ticks_without_credit, is_short_of_memory, is_refill_tolerated };
             outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, time));
             if !outbox.is_listed {
                 outbox.reset_send_limits(plain_bytes_max);
@@ -198,6 +205,7 @@ impl ShardState {
     pub(super) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
         self.renew_credit(verdict.is_credit_withheld);
         self.credit.lagging_tenants = verdict.lagging_tenants;
+        self.credit.tolerates_refills = verdict.tolerates_refills;
         self.credit.heavy_tenants = verdict.heavy_tenants;
         self.credit.spare_bytes = verdict.spare_credit_bytes;
         self.credit.prefetch_bytes_max = verdict.prefetch_bytes_max;

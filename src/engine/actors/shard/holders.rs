@@ -106,6 +106,8 @@ pub struct MemoryVerdict {
     pub is_scarce: bool,
     /// See [`crate::domain::shedding::lagging_tenants`].
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
+    /// See [`crate::domain::memory::MemoryUse::tolerates_refills`].
+    pub tolerates_refills: bool,
     /// See [`crate::domain::shedding::connections_to_read_ahead`].
     pub read_ahead: Vec<LocalSlot>,
     /// The connections to close.

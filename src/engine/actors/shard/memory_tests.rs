@@ -276,6 +276,27 @@ async fn a_slow_subscriber_is_shed_only_if_its_backlog_does_not_shrink_without_c
 }
 
 /// A large machine ran one password check, listing and expression at a time, although gigabytes were free.
+/// The messages that each tick lets through made steady readers count as stalled.
+#[tokio::test]
+async fn the_backlogs_of_a_lagging_tenant_need_not_shrink_while_there_is_room() {
+    for (used_percent, is_any_shed) in [(79, false), (80, true)] {
+        let mut node = SmallNode::new();
+        let subscribers = node.clients(4);
+        subscribers.chunks(1).for_each(|subscriber| node.broadcast(subscriber, 2_000_000));
+        for _ in 0..SETTLING_TICKS + BACKLOG_TICKS_MAX {
+            node.broadcast(&subscribers, 1000);
+            node.turn();
+            for (peer, (target, _)) in node.peers.iter_mut().zip(&subscribers) {
+                peer.read_exact(&mut [0; 64]).await.unwrap();
+                node.shard.mark_dirty(target.index);
+            }
+            node.measure(used_percent).await;
+            node.pass_ticks(1);
+        }
+        assert_eq!(subscribers.iter().any(|(_, link)| link.is_closing()), is_any_shed);
+    }
+}
+
 #[test]
 fn holds_keep_a_minimum_on_a_node_that_its_catalog_has_filled() {
     let held_max =

@@ -149,6 +149,8 @@ pub(super) struct ShardCredit {
     pub awaiting_measurement: Vec<LocalSlot>,
     /// The tenants whose small messages need credit too.
     pub lagging_tenants: Arc<HashSet<TenantKey>>,
+    /// Whether their backlogs may fail to shrink.
+    pub tolerates_refills: bool,
     /// The credit that is left for all but the `heavy_tenants` once the node's credit is spent.
     pub spare_bytes: u64,
     pub heavy_tenants: Arc<HashSet<TenantKey>>,
@@ -166,6 +168,7 @@ impl Default for ShardCredit {
             waiters: CreditQueue::default(),
             awaiting_measurement: Vec::new(),
             lagging_tenants: Arc::default(),
+            tolerates_refills: false,
             spare_bytes: 0,
             heavy_tenants: Arc::default(),
             prefetch_bytes_max: None,
