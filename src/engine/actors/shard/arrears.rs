@@ -19,7 +19,7 @@ pub(super) struct Arrears {
     tenants: HashMap<TenantKey, TenantArrears>,
     /// The order in which the tenants are served.
     turns: VecDeque<TenantKey>,
-    /// Above this much memory in unpaid batches, the largest tenants no longer wait for credit. At most [`INBOX_BYTES_MAX`].
+    /// Above this many unpaid bytes, the largest tenants no longer wait for credit. At most [`INBOX_BYTES_MAX`].
     pub bytes_max: usize,
 }
 
