@@ -243,7 +243,7 @@ impl Lanes {
         };
         let reads = self.lanes.iter_mut().filter_map(begin).collect();
         if !self.overdrawn.is_empty() {
-            // A lane that is full has taken its overdraft in vain.
+            // Returns the overdraft of a lane that was too full to read.
             self.release_memory(memory);
         }
         reads

@@ -111,7 +111,7 @@ pub(super) struct ReadAhead {
     own_page: usize,
     /// The weight of the largest page that the output may borrow for.
     largest_page: usize,
-    /// The overdraft that a lane has asked for in vain.
+    /// The size of an overdraft that a lane was refused.
     pub wanted_bytes: Option<usize>,
     /// The overdraft that the runner has waited for.
     pub granted: Option<OverdraftCharge>,
