@@ -12,6 +12,22 @@ pub enum ContextCommand {
 Saves --endpoint, --ca-file, --tls-name, --token-file, --data-dir and --folder-id, but not their variables.
 A context stores the path of a token file, not the token. Without a token, use `rookery login`.
 
+A protected context asks before these commands:
+  Fleet files   apply, unless it only creates resources and has no --prune
+  Devices       command send, twin set and twin resend with --where; rollout start, resume and cancel;
+                device delete, disable and enable with several devices
+  Registries    delete, disable, rule remove, yds-export delete, and deleting one of their passwords or
+                certificates; the same for broker namespaces
+  CAs           registry authority remove, link, lock-out, clear-revocations, and revoke of several
+                certificates
+  Settings      quota set, a lower session expiry or queue limit, --retained false, a change of
+                --strict-topics, and turning on --private-monitoring, --reject-expired-certificates or
+                --disconnect-expired-certificates
+  Messages      message delete, queue purge, session delete, output delete, output resume --all, and
+                output dead delete of several dead letters
+  Clients       session kick of several sessions, issuer delete, authenticator delete
+  Nodes         node drain, evacuate and leave; cluster remove and rebalance; partition recover
+
 Example:
   rookery context add production --endpoint iot.example.com:8443 \\
     --ca-file ca.pem --token-file production.token --protected")]
