@@ -51,9 +51,15 @@ pub enum Trust {
     Anyone,
 }
 
+/// The same algorithms as in the server.
+fn provider() -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; it is otherwise supported")]
+    Arc::new(ring::default_provider())
+}
+
 /// Client TLS without resumption: every connection costs a full handshake.
 pub fn client(trust: &Trust, server_name: &str) -> anyhow::Result<Tls> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = provider();
     let builder =
         ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let mut config = match trust {
