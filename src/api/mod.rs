@@ -19,6 +19,7 @@
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
 //! * [`discarding`] rejects lower limits that would delete queued messages.
 //! * [`crl`] verifies and stores certificate revocation lists, and [`namesakes`] relates CAs with one subject.
+//! * [`reflection`] describes the API to tools.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
 //! Invariants: this module handles neither sockets nor TLS; `net` passes it byte streams. API types stop here, and
@@ -53,6 +54,7 @@ pub mod problems;
 pub mod publish;
 mod queue_reports;
 pub mod rebalance;
+mod reflection;
 pub mod request_id;
 mod rest;
 mod revivals;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::stream::BoxStream;
 use rookery_engine::observe::health::Checks;
+use rookery_proto::Services;
 use rookery_proto::rookery::admin::v1::access_service_server::AccessServiceServer;
 use rookery_proto::rookery::admin::v1::audit_service_server::AuditServiceServer;
 use rookery_proto::rookery::admin::v1::backup_service_server::BackupServiceServer;
@@ -39,7 +40,6 @@ use rookery_proto::yandex::cloud::iot::devices::v1::device_service_server::Devic
 use rookery_proto::yandex::cloud::iot::devices::v1::registry_data_service_server::RegistryDataServiceServer;
 use rookery_proto::yandex::cloud::iot::devices::v1::registry_service_server::RegistryServiceServer;
 use rookery_proto::yandex::cloud::operation::operation_service_server::OperationServiceServer;
-use rookery_proto::{FILE_DESCRIPTOR_SET, Services};
 use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
@@ -92,9 +92,9 @@ use super::grpc::usage::UsageApi;
 use super::headers::ResponseHeaders;
 use super::iam::CatalogTokens;
 use super::middleware::MiddlewareLayer;
+use super::reflection;
 use super::rest::RestLayer;
 use super::tracing::TraceLayer;
-use super::validate::descriptors;
 use rookery_proto::rookery::devices::v1::alarm_service_server::AlarmServiceServer;
 use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServiceServer;
 use rookery_proto::rookery::devices::v1::command_service_server::CommandServiceServer;
@@ -152,22 +152,16 @@ impl Default for ServerLimits {
     }
 }
 
-/// Why the server ends early or cannot start.
+/// The transport has failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// The embedded descriptors are not usable for reflection.
-    #[error("server reflection: {0}")]
-    Reflection(#[from] tonic_reflection::server::Error),
-    /// The transport failed.
-    #[error("API server: {0}")]
-    Transport(#[from] tonic::transport::Error),
-}
+#[error("API server: {0}")]
+pub struct ServeError(#[from] tonic::transport::Error);
 
 /// Serves the API until `shutdown` completes. Then stops accepting connections, and gives running calls
 /// [`ServerLimits::shutdown_grace`] to finish.
 ///
 /// # Errors
-/// [`ServeError`] if the server cannot be built or its transport fails.
+/// [`ServeError`] if the transport fails.
 pub async fn serve(
     incoming: BoxStream<'static, Connection>,
     backend: Backend,
@@ -176,7 +170,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), ServeError> {
     let (ending, end) = tokio::sync::oneshot::channel::<()>();
-    let services = services(&backend, HealthApi::start(ready, end), &limits)?;
+    let services = services(&backend, HealthApi::start(ready, end), &limits);
     let rest = RestLayer {
         request_bytes_max: limits.request_bytes_max,
         // Expire before the server's own timeout, which would respond in gRPC format.
@@ -217,7 +211,7 @@ pub async fn serve(
     }
 }
 
-fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Result<Services, ServeError> {
+fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Services {
     macro_rules! limited {
         (anonymous $server:ident, $api:expr) => {
             $server::new($api).max_decoding_message_size(ANONYMOUS_REQUEST_BYTES_MAX)
@@ -227,10 +221,8 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
         };
     }
 
-    let services = Services::default()
+    reflection::services()
         .with(limited!(anonymous HealthServer, health))
-        .with(reflection("v1").build_v1()?)
-        .with(reflection("v1alpha").build_v1alpha()?)
         .with(limited!(RegistryServiceServer, RegistryApi::new(backend.clone())))
         .with(limited!(DeviceServiceServer, DeviceApi::new(backend.clone())))
         .with(limited!(BrokerServiceServer, BrokerApi::new(backend.clone())))
@@ -273,17 +265,5 @@ fn services(backend: &Backend, health: HealthApi, limits: &ServerLimits) -> Resu
             ImportServiceServer::new(ImportApi::new(backend.catalog.clone()))
                 .max_decoding_message_size(device_csv::REQUEST_BYTES_MAX),
         )
-        .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())));
-    Ok(services)
-}
-
-/// Configures server reflection. Omits the peer services, which are in the descriptors but not served on this port.
-fn reflection(version: &str) -> tonic_reflection::server::Builder<'static> {
-    let names = descriptors().services().map(|service| service.full_name().to_owned());
-    let others = ["grpc.health.v1.Health".to_owned(), format!("grpc.reflection.{version}.ServerReflection")];
-    let builder = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    let served = names.filter(|name| !name.starts_with("rookery.cluster.")).chain(others);
-    served.fold(builder, |builder, name| builder.with_service_name(name))
+        .with(limited!(FleetServiceServer, FleetApi::new(backend.clone())))
 }
