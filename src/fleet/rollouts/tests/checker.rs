@@ -109,7 +109,9 @@ impl World {
         let key = &self.changes[change].command.key;
         for older in self.devices[device].commands.iter_mut().filter(|it| it.change < change) {
             let theirs = &self.changes[older.change];
-            let is_finished = self.cluster.rollout(&theirs.name).is_some_and(|it| it.state.is_finished());
+            // The round that finishes a rollout can also delete it.
+            let is_finished = theirs.scope != Scope::Single
+                && self.cluster.rollout(&theirs.name).is_none_or(|it| it.state.is_finished());
             let is_open = !older.is_withdrawn && !is_finished;
             older.has_successor |= is_open && !key.is_empty() && theirs.command.key == *key;
         }
@@ -255,7 +257,8 @@ impl World {
             let record = rollout.records.stored(&id);
             if rollout.is_bulk_command() {
                 let is_right = self.has_right_end(rollout, device, record.map(|it| it.status));
-                self.require(is_right, Property::SameEnd, describe);
+                let expected = format!("{:?}", self.expected(device, number));
+                self.require(is_right, Property::SameEnd, || format!("{expected} of {}", describe()));
             } else if rollout.state == RolloutState::Done {
                 self.require(rollout.records.get(&id).is_some(), Property::Counted, describe);
             }

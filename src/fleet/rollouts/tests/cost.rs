@@ -3,13 +3,16 @@
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::rollout::spec::{CommandTemplate, RolloutPayload, RolloutSpec};
+use rookery_engine::store::FORMATS;
 
 use super::cluster::SimulatedCluster;
 
 /// All devices are offline, so each bulk command stays open. Most are deferred.
 fn rollout_time_ms(bulk_commands: usize) -> u64 {
-    let mut cluster =
-        SimulatedCluster::new(CatalogLimits { commands_per_device_max: 8, ..CatalogLimits::default() }, 8);
+    let mut cluster = SimulatedCluster::new(
+        CatalogLimits { commands_per_device_max: 8, ..CatalogLimits::default() },
+        FORMATS.newest(),
+    );
     for number in 0..40 {
         cluster.create_device(&DeviceId::new(format!("d{number}")), number < 3);
     }

@@ -25,7 +25,7 @@ fn rollback_of(name: &str) -> RolloutSpec {
 
 impl World {
     /// Whether a rollout has stored its patch for a device, or has sent its command.
-    pub fn has_received(&self, device: usize, change: usize) -> bool {
+    fn has_received(&self, device: usize, change: usize) -> bool {
         self.devices[device].taken.contains(&change) || self.expected(device, change).is_some()
     }
 
@@ -49,9 +49,14 @@ impl World {
             return;
         }
         let (catalog, now, change) = (&self.cluster.catalog, self.cluster.now, self.number_of(&rollout.name));
-        let rollback = Rollout::new(u64::MAX, registry(), "rollback".into(), rollback_of(&rollout.name), now);
+        let rollback = Rollout {
+            references: vec![rollout.name.clone()],
+            ..Rollout::new(u64::MAX, registry(), "rollback".into(), rollback_of(&rollout.name), now)
+        };
         let (mut missed, mut plans) = (self.receivers(change), PlanCache::default());
-        missed.retain(|it| !self.devices[*it].is_deleted && !self.changes[change].disabled.contains(it));
+        // A command leaves no config that a disabled device could fetch later.
+        let is_command = rollout.template().is_some();
+        missed.retain(|it| !(self.devices[*it].is_deleted || is_command && self.devices[*it].is_disabled));
         missed.retain(|it| {
             let device = catalog.device(self.devices[*it].id.as_str()).unwrap();
             !is_pending(&rollback, DeviceInView { catalog, device, now }, &mut plans)

@@ -24,6 +24,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::quota::CatalogLimits;
+use rookery_engine::store::FORMATS;
 
 use checker::Property;
 use cluster::SimulatedCluster;
@@ -143,7 +144,7 @@ fn rollouts_and_bulk_changes_account_for_every_device() {
         |name, default: u64| std::env::var(name).map_or(default, |value| value.parse().expect(name));
     let first = variable("ROOKERY_TEST_SEED", 1);
     let fails = |seed: &u64| {
-        let found = std::panic::catch_unwind(|| violations(*seed, 8).into_iter().next());
+        let found = std::panic::catch_unwind(|| violations(*seed, FORMATS.newest()).into_iter().next());
         let first = found.unwrap_or_else(|_| Some((Property::Finishes, "the run has panicked".to_owned())));
         first.inspect(|violation| eprintln!("seed {seed}: {violation:?}")).is_some()
     };

@@ -44,8 +44,6 @@ pub struct OperatorChange {
     pub selects_all: bool,
     /// The devices that matched at the start. In a rollout, only those that have matched ever since.
     pub targets: BTreeSet<usize>,
-    /// The devices that were disabled after they had received the change.
-    pub disabled: BTreeSet<usize>,
     /// The older rollouts that the CLI has warned about.
     pub named: Vec<String>,
     pub is_paused: bool,
@@ -95,7 +93,6 @@ impl World {
             expires_at: self.cluster.now.plus_seconds(LIFETIME_S.into()),
             selects_all: self.chance(2),
             targets: BTreeSet::new(),
-            disabled: BTreeSet::new(),
             named: Vec::new(),
             is_paused: false,
             is_canceled: false,
@@ -235,11 +232,6 @@ impl World {
             topic_aliases: None,
             disabled: Some(is_disabled),
         }));
-        for change in 0..self.changes.len() {
-            if is_disabled && self.has_received(number, change) {
-                self.changes[change].disabled.insert(number);
-            }
-        }
         self.leave_rollouts(number, |change| is_disabled || !change.selects_all && !is_pump);
     }
 

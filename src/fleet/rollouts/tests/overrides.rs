@@ -8,6 +8,7 @@ use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::rollout::change::{DeviceStart, RolloutAction, RolloutStep};
 use rookery_engine::domain::rollout::spec::{RolloutPayload, RolloutSpec};
+use rookery_engine::store::FORMATS;
 
 use super::cluster::SimulatedCluster;
 use super::devices::stored_message;
@@ -30,7 +31,8 @@ fn run(cluster: &mut SimulatedCluster, device: &DeviceId, version: Option<usize>
 /// The device's reason and overriding change. The device reports the versions `before` and `after` the bulk patch.
 fn outcome(before: Option<usize>, bulk_patch: &str, after: Option<usize>) -> [String; 2] {
     let patch = |json: &str| RolloutPayload::Patch { part: "".into(), patch: json.to_owned() };
-    let (mut cluster, device) = (SimulatedCluster::new(CatalogLimits::default(), 8), DeviceId::new("d0"));
+    let (mut cluster, device) =
+        (SimulatedCluster::new(CatalogLimits::default(), FORMATS.newest()), DeviceId::new("d0"));
     cluster.create_device(&device, true);
     let failed_when = "state.version > 8".to_owned();
     let spec =
