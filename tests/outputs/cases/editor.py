@@ -253,5 +253,7 @@ def republish_target(stage):
     site.apply(lost={"topics": ["lost/#"], "republish": {"topic": "'alerts/' + device.labels[text]"}})
     site.client().publish(MARKUP.encode(), topic="lost/alert")
     browser.open(f"outputs/{REGISTRY}/lost")
+    browser.says("This output has 1 dead letter")
+    browser.press("Show")
     browser.says("reads the missing key")
     browser.says("lost/alert")

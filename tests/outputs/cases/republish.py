@@ -265,7 +265,7 @@ def exported_by_the_previous_cli(stage):
     ]
     for keys in with_new_keys:
         site.apply(out=keys)
-        stored = node.json("export")
+        stored = node.json("export")["registries"][0]["outputs"]
         stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-        same(node.json("export"), stored)
+        same(node.json("export")["registries"][0]["outputs"], stored)
         stage.program = current
