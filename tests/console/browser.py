@@ -11,8 +11,8 @@ from selenium.webdriver.common.keys import Keys
 
 # Long enough for the slowest machine; nothing takes so long unless it is broken.
 PATIENCE_S = 60
-# Between two looks at the page. Without it the looking takes the core that the page needs.
-PAUSE_S = 0.1
+# Between two looks at the page, which take the core that the page needs. Long waits look less often.
+PAUSE_MIN_S, PAUSE_MAX_S = 0.1, 0.5
 
 # Chromium looks for its maker's servers otherwise.
 FLAGS = (
@@ -83,15 +83,15 @@ class Browser:
 
     def wait(self, condition, what):
         """The first result that is not empty."""
-        end = time.monotonic() + PATIENCE_S
-        while time.monotonic() < end:
+        began = time.monotonic()
+        while (waited_s := time.monotonic() - began) < PATIENCE_S:
             try:
                 if found := condition():
                     return found
             # A notification can cover a button for a few seconds.
             except (ElementClickInterceptedException, StaleElementReferenceException):
                 pass
-            time.sleep(PAUSE_S)
+            time.sleep(min(max(PAUSE_MIN_S, waited_s / 3), PAUSE_MAX_S))
         raise AssertionError(f"no {what}; the page says:\n{self.text()}\n{self.complaints()}")
 
     def text(self):

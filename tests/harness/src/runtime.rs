@@ -1,6 +1,10 @@
 //! One tokio runtime per test process, so that API channels and clients may be shared between tests.
 
-use std::{future::Future, sync::OnceLock, time::Duration};
+use std::{
+    future::Future,
+    sync::OnceLock,
+    time::{Duration, Instant},
+};
 
 use tokio::runtime::{Builder, Runtime};
 
@@ -29,12 +33,17 @@ pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
 
 /// Polling interval.
 const LOOK: Duration = Duration::from_millis(100);
+const LOOK_MAX: Duration = Duration::from_secs(2);
 
 /// Polls a condition until it is true. Returns `false` after `patience`.
+///
+/// An expensive condition, such as a check of a whole history, is polled less often, which leaves the CPU to the nodes.
 pub async fn holds_within(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let looking = async {
+        let mut started = Instant::now();
         while !condition() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep((started.elapsed() * 3).clamp(LOOK, LOOK_MAX)).await;
+            started = Instant::now();
         }
     };
     tokio::time::timeout(patience, looking).await.is_ok()
