@@ -6,8 +6,9 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 
 CORES = len(os.sched_getaffinity(0))
-# Most tests spend more time waiting for sockets and timers than computing.
-DEFAULT_SLOTS = 4 * CORES
+# Most tests spend more time waiting for sockets and timers than computing. With more slots, they wait for the CPU too,
+# while the timers of their nodes keep using it.
+DEFAULT_SLOTS = 3 * CORES
 
 
 @dataclass(frozen=True)

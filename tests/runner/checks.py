@@ -26,7 +26,7 @@ class Check:
     job: Job
     needs: Sequence[str] = ()
     part: str = "checks"
-    # Checks that compile run one at a time beside the suites. The others run before the build.
+    # Checks that compile run one at a time after the build. The others run before it.
     compiles: bool = False
 
     @property
@@ -52,8 +52,7 @@ def linters() -> Iterator[Check]:
 
 def compiling() -> Iterator[Check]:
     def check(name: str, *commands: Command, needs: Sequence[str] = (), part: str = "tools") -> Check:
-        # A low priority keeps the compiler from starving nodes that must renew their leases.
-        return Check(Job(name, commands, niceness=5), needs, part, compiles=True)
+        return Check(Job(name, commands), needs, part, compiles=True)
 
     target, strictly = f"--target-dir={TARGET}", ["--all-targets", "--", "-D", "warnings"]
     yield check("clippy", ["cargo", "clippy", *WORKSPACE, *strictly], needs=["clippy"], part="clippy")

@@ -1,4 +1,4 @@
-"""The stages of a run: setup, the checks that need no product build, the build, tests, and tests that run alone."""
+"""The stages of a run: setup, the fast checks, the build, the checks that compile, tests, and tests that run alone."""
 
 import argparse
 import os
@@ -60,9 +60,10 @@ class Run:
             return
         batches = self.plan(groups, executables)
         self.history.unplanned_run = None
+        # Beside the suites, a compiler would slow down every test, whose nodes use CPU time for as long as they run.
+        self.check([it for it in selected if it.compiles])
         self.report.heading("tests")
-        tasks = [Task(partial(self.check, [it for it in selected if it.compiles]))]
-        tasks += [Task(partial(self.test, it), it.group.weight) for it in batches if not it.group.alone]
+        tasks = [Task(partial(self.test, it), it.group.weight) for it in batches if not it.group.alone]
         budget.run_all(tasks, self.options.jobs)
         if exclusive := [it for it in batches if it.group.alone]:
             self.report.heading("tests that run alone")
