@@ -54,9 +54,9 @@ def root_file_system(program):
     bytes_of_layer = io.BytesIO()
     with Tree(bytes_of_layer) as tree:
         tree.add("usr/local/bin/rookery", program.read_bytes(), mode=0o755)
-        for library in libraries(program):
+        for place, library in libraries(program).items():
             # Under the name by which it is looked for, with the content of whatever file that leads to.
-            tree.add(str(library).lstrip("/"), library.resolve().read_bytes(), mode=0o755)
+            tree.add(str(place).lstrip("/"), library.resolve().read_bytes(), mode=0o755)
         tree.add("etc/passwd", accounts.encode())
         tree.add("etc/group", f"root:x:0:\nrookery:x:{USER}:\n".encode())
         tree.add("etc/nsswitch.conf", b"hosts: files dns\n")
@@ -69,9 +69,15 @@ def root_file_system(program):
 
 
 def libraries(program):
-    """The shared libraries of a program and its loader, as this system finds them."""
+    """The shared libraries of a program and its loader, by their paths in the image.
+
+    The image has no ld.so.cache, so the loader finds only libraries in its default directories, such as that of libc.
+    """
     told = subprocess.run(["ldd", str(program)], capture_output=True, text=True, check=True).stdout
-    return [Path(path) for path in re.findall(r"(/\S+) \(0x", told)]
+    found = dict(re.findall(r"(\S+)(?: => (/\S+))? \(0x", told))
+    directory = Path(found.get("libc.so.6", "/lib/libc.so.6")).parent
+    # The loader's name is an absolute path, and the vDSO has no file.
+    return {directory / name: Path(path or name) for name, path in found.items() if path or name.startswith("/")}
 
 
 def pack(folder, packed, top):
