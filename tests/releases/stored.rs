@@ -184,7 +184,14 @@ impl Answer {
     async fn expect_from(&self, api: &Api) {
         let Self { method, request, answer } = self;
         let mut answer = answer.clone();
-        // The switch to format 11 makes monitoring private, and must change no other setting.
+        // The switch to format 11 makes default queue limits `auto` and monitoring private, and changes nothing else.
+        if replace_default_limits(&mut answer) {
+            let is_switched = async || {
+                is_within(&answer["device_queue"], &call(api, method, request).await.ok()?["device_queue"])
+                    .then_some(())
+            };
+            eventually("default limits are auto", is_switched).await;
+        }
         if answer["private_monitoring"] == false {
             answer["private_monitoring"] = Value::Bool(true);
             let is_private =
@@ -195,6 +202,28 @@ impl Answer {
         let found = found.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
         assert!(is_within(&answer, &found), "{method} {request}\nbefore: {answer}\nnow:    {found}");
     }
+}
+
+/// Replaces each queue limit that has the default of earlier releases by `auto`. Returns whether there was one.
+fn replace_default_limits(settings: &mut Value) -> bool {
+    let defaults = [
+        ("device_queue", "messages", json!("65536"), "auto_messages"),
+        ("device_queue", "bytes", json!("16777216"), "auto_bytes"),
+        ("device_queue", "age_s", json!(604_800), "auto_age"),
+        ("backend_queue", "messages", json!("0"), "auto_messages"),
+        ("backend_queue", "bytes", json!("1073741824"), "auto_bytes"),
+        ("backend_queue", "age_s", json!(604_800), "auto_age"),
+    ];
+    let mut has_replaced = false;
+    for (queue, limit, default, auto) in defaults {
+        let limits = settings.get_mut(queue).and_then(Value::as_object_mut);
+        if let Some(limits) = limits.filter(|it| it.get(limit) == Some(&default)) {
+            limits.remove(limit);
+            limits.insert(auto.to_owned(), Value::Bool(true));
+            has_replaced = true;
+        }
+    }
+    has_replaced
 }
 
 /// The status code of a call with a token: what is deleted stays so, and roles hold.
