@@ -80,7 +80,7 @@ impl Exchange {
                 continue;
             };
             let driver = u32::from_le_bytes(*driver);
-            for entry in entries.chunks_exact(ENTRY_BYTES) {
+            for entry in entries.as_chunks::<ENTRY_BYTES>().0 {
                 let Some((publisher, arrived)) = entry.split_first_chunk::<4>() else { continue };
                 let Some(arrived) = arrived.first_chunk::<8>() else { continue };
                 traffic.told(driver, u32::from_le_bytes(*publisher), u64::from_le_bytes(*arrived));
