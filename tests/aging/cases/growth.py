@@ -22,6 +22,8 @@ JUDGED_ROUNDS = 6
 # and a removed node leaves a record for fencing. Each compaction leaves about 4 kB with crossbeam-epoch, which a thread
 # frees only after it has collected 64 such blocks.
 LEVEL = {"heap": 30_000, "descriptors": 0.9, "threads": 0.9, "files": 0.9, "snapshot": 400, "series": 0}
+# What a node remembers of a deleted device with a password, until its folder has a million tombstones.
+TOMBSTONE_BYTES = {"heap": 6 * 80, "snapshot": 140}
 SETTINGS = {"ROOKERY_NODE__CONNECTION_THREADS": "2", "ROOKERY_QUEUES__PARTITIONS": "3"}
 TINY = SETTINGS | {"ROOKERY_TEST_THRESHOLDS": "tiny"}
 
@@ -64,6 +66,9 @@ class AgingCluster:
 
     def let_everything_expire(self):
         self.clock.skip(ROUND_S, self.nodes)
+        # The index of a connection log grows with the log, which would need thousands of rounds to reach its limit.
+        for log in itertools.chain(*(node.data.glob("connections/*.log") for node in self.nodes)):
+            os.truncate(log, 0)
         with cycles.api_of(self.nodes[0]) as api:
 
             def is_empty():
@@ -104,7 +109,9 @@ def clients_and_resources(stage):
         cycles.operators: 3,
         cycles.failed_handshakes: 30,
     }
-    cluster.until_level(lambda: [cluster.repeat(cycle, count) for cycle, count in counts.items()])
+    deletions = counts[cycles.devices] * len(cluster.nodes)
+    level = {key: it + deletions * TOMBSTONE_BYTES.get(key, 0) for key, it in LEVEL.items()}
+    cluster.until_level(lambda: [cluster.repeat(cycle, count) for cycle, count in counts.items()], level)
 
 
 def expired_sessions(stage):
