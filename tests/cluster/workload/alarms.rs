@@ -19,7 +19,11 @@ use rookery_harness::{
     wire::Wire,
 };
 use serde_json::{Value, json};
-use tokio::{sync::watch, task::JoinHandle, time::timeout};
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, spawn_blocking},
+    time::timeout,
+};
 
 use super::requests::{PATIENCE, connect, request, start_webhook};
 
@@ -31,6 +35,8 @@ const DOORS: [(&str, &str); 4] =
 const FOR: Duration = Duration::from_secs(5);
 /// Allows for the skew between the nodes' clocks.
 const MARGIN: Duration = Duration::from_secs(2);
+/// The cluster may record a longer gap in its service as downtime, which does not count toward `for`.
+const SERVICE_GAP_MAX: Duration = Duration::from_secs(3);
 /// Whether the door is open, and the milliseconds until its next message. The longest pause races with the timer.
 const CYCLE: [(bool, u64); 8] =
     [(true, 0), (false, 0), (true, 500), (true, 500), (false, 500), (true, 8500), (false, 500), (false, 500)];
@@ -42,6 +48,7 @@ pub struct Alarms {
     webhook: Webhook,
     is_ending: watch::Sender<bool>,
     doors: Vec<JoinHandle<Vec<DoorMessage>>>,
+    service: JoinHandle<Vec<Instant>>,
 }
 
 /// One attempt to publish. Its index is the number in its payload.
@@ -85,15 +92,17 @@ impl Alarms {
         cluster.run(0, &["apply", "-f", &fleet.to_string_lossy()]);
         let (is_ending, ending) = watch::channel(false);
         let start = |door| tokio::spawn(keep_swinging(Arc::clone(cluster), door, ending.clone()));
-        Some(Self { webhook, is_ending, doors: (0..DOORS.len()).map(start).collect() })
+        let service = tokio::spawn(watch_service(Arc::clone(cluster), ending.clone()));
+        Some(Self { webhook, is_ending, doors: (0..DOORS.len()).map(start).collect(), service })
     }
 
     /// Checks the events on a healed cluster.
     pub async fn finish(self) {
         self.is_ending.send_replace(true);
+        let served = self.service.await.expect("watching the nodes does not panic");
         for (door, task) in DOORS.into_iter().zip(self.doors) {
             let sent = task.await.expect("the door does not panic");
-            let verdict = || check(&self.webhook, door, &sent);
+            let verdict = || check(&self.webhook, door, &sent, &served);
             holds_within(RETRY_PAUSE + WAIT, || verdict().is_ok()).await;
             eprintln!("{}: {}", door.0, verdict().unwrap_or_else(|error| panic!("{}: {error}", door.0)));
         }
@@ -101,7 +110,12 @@ impl Alarms {
 }
 
 /// The door's last message opens it, so its events are complete once both rules have raised for that message.
-fn check(webhook: &Webhook, (door, kind): (&str, &str), sent: &[DoorMessage]) -> Result<String, String> {
+fn check(
+    webhook: &Webhook,
+    (door, kind): (&str, &str),
+    sent: &[DoorMessage],
+    served: &[Instant],
+) -> Result<String, String> {
     let (mut ids, mut messages, mut events) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
     for body in webhook.bodies("/") {
         let mut record: Value = serde_json::from_str(&body).expect("a record is JSON");
@@ -126,8 +140,9 @@ fn check(webhook: &Webhook, (door, kind): (&str, &str), sent: &[DoorMessage]) ->
         return Err(format!("the door was open during {episodes:?}, but the alarms were {instant:?}"));
     }
     let lasting = alarms_of(&events, &format!("lasting-{kind}"))?;
-    let allowed =
-        |episode: &&Episode| must_raise(**episode, sent).unwrap_or_else(|| lasting.contains(*episode));
+    let allowed = |episode: &&Episode| {
+        must_raise(**episode, sent, served).unwrap_or_else(|| lasting.contains(*episode))
+    };
     let expected: Vec<Episode> = episodes.iter().filter(allowed).copied().collect();
     if lasting != expected {
         return Err(format!(
@@ -160,14 +175,33 @@ fn alarms_of(events: &BTreeMap<u64, Value>, rule: &str) -> Result<Vec<Episode>, 
     own.chunks(2).map(alarm).collect()
 }
 
-/// `None` if either is right. Two acknowledged messages in a row used one connection, so no downtime is between them.
-fn must_raise((opening, closing): Episode, sent: &[DoorMessage]) -> Option<bool> {
+/// `None` if either is right.
+fn must_raise((opening, closing): Episode, sent: &[DoorMessage], served: &[Instant]) -> Option<bool> {
     let Some(closing) = closing else { return Some(true) };
     let (opened, closed) = (&sent[opening], &sent[closing]);
     if closed.acknowledged_at? + MARGIN < opened.sent_at + FOR && opening < closing {
         return Some(false);
     }
-    (closing == opening + 1 && opened.acknowledged_at? + FOR + MARGIN < closed.sent_at).then_some(true)
+    let (from, to) = (opened.acknowledged_at?, closed.sent_at);
+    let between = served.iter().copied().filter(|at| (from..to).contains(at));
+    let times: Vec<_> = [from].into_iter().chain(between).chain([to]).collect();
+    let has_downtime = times.array_windows().any(|&[earlier, later]| later - earlier > SERVICE_GAP_MAX);
+    (closing == opening + 1 && from + FOR + MARGIN < to && !has_downtime).then_some(true)
+}
+
+/// The times at which a node was seen to be ready. A connection proves nothing, because a fenced node keeps it.
+async fn watch_service(cluster: Arc<Cluster>, ending: watch::Receiver<bool>) -> Vec<Instant> {
+    let (mut served, mut node) = (Vec::new(), 0);
+    while !*ending.borrow() {
+        let cluster_to_ask = Arc::clone(&cluster);
+        if spawn_blocking(move || cluster_to_ask.is_ready(node)).await.expect("asking does not panic") {
+            served.push(Instant::now());
+        } else {
+            node = (node + 1) % cluster.size();
+        }
+        let_time_pass(Duration::from_millis(500)).await;
+    }
+    served
 }
 
 /// After a failure, the door moves to the next node. It ends with two acknowledged messages that close and open it.
