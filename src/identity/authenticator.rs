@@ -16,6 +16,7 @@ use rookery_engine::domain::external_identity::{
     ClaimedDevice, ExternalIdentity, ExternalTarget, authenticator_credential,
 };
 use rookery_engine::domain::identity::HttpAuthenticator;
+use rookery_engine::domain::json_value;
 use rookery_engine::domain::labels::LABELS_MAX;
 use rookery_engine::domain::topic_list::{SuppliedTopics, TopicList, TopicListError};
 use rookery_engine::verify::pool::Requester;
@@ -132,7 +133,7 @@ impl AuthenticatorClient {
                 false => parse_answer(&answer, &username),
             };
             Ok(verdict?.map(|device| {
-                let body = Claims(serde_json::from_slice(&answer.body).unwrap_or_default());
+                let body = Claims(json_value::parse_object(&answer.body).unwrap_or_default());
                 let sources = &this.settings.topics_from;
                 AllowedClient {
                     device,
@@ -210,7 +211,7 @@ pub fn parse_answer(answer: &ProviderAnswer, username: &str) -> Verdict {
         status => return Err(ProviderError::status(status)),
     }
     let invalid = |rule: &str| ProviderError::new(format!("invalid response: {rule}"));
-    let body: Json = serde_json::from_slice(&answer.body).map_err(|_| invalid("the body must be JSON"))?;
+    let body = json_value::parse(&answer.body).map_err(|_| invalid("the body must be JSON"))?;
     match body["result"].as_str() {
         Some("allow") => {}
         Some("deny") => return Ok(None),

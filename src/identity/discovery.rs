@@ -10,6 +10,7 @@ use rookery_egress::Egress;
 use rookery_engine::clock;
 use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{IdentityEndpoint, IssuerDiscovery};
+use rookery_engine::domain::json_value;
 use rookery_engine::verify::jwks::KeySet;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
@@ -54,8 +55,8 @@ pub(crate) async fn user_info(
     let document = parse_document(endpoint, &get_document(egress, endpoint).await?)?;
     let Some(url) = document["userinfo_endpoint"].as_str() else { return Ok(None) };
     let body = get(egress, endpoint, url, HeaderMap::from_iter([(AUTHORIZATION, authorization)])).await?;
-    let claims =
-        serde_json::from_slice(&body).map_err(|_| ProviderError::new("the response is not a JSON object"))?;
+    let claims = json_value::parse_object(&body)
+        .ok_or_else(|| ProviderError::new("the response is not a JSON object"))?;
     Ok(Some(Claims(claims)))
 }
 
@@ -69,7 +70,7 @@ fn invalid(problem: impl Display) -> ProviderError {
 }
 
 fn parse_document(endpoint: &IdentityEndpoint, body: &[u8]) -> Result<Json, ProviderError> {
-    let document: Json = serde_json::from_slice(body).map_err(|_| invalid("is not JSON"))?;
+    let document = json_value::parse(body).map_err(|_| invalid("is not JSON"))?;
     if document["issuer"] != endpoint.url.as_str() {
         let named = document["issuer"].to_string();
         return Err(invalid(format!("names the issuer {named:.200}, which must equal `url` exactly")));

@@ -2,15 +2,13 @@
 
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
-use serde_json::Value as Json;
 
 const ONE_PARTITION: &str = "all records of a broker namespace have the same key and go to one Kafka partition; \
                              set `kafka.key` to an expression that identifies the publisher, such as client_id";
 
 /// The recommendations for an output.
 pub fn for_output(output: &Output) -> Vec<String> {
-    let keys: Json = serde_json::from_str(&output.definition).unwrap_or_default();
-    let has_default_key = keys.get("kafka").is_some_and(|kafka| kafka["key"].is_null());
+    let has_default_key = output.settings().get("kafka").is_some_and(|kafka| kafka["key"].is_null());
     match output.space {
         SpaceId::Broker(_) if has_default_key => vec![ONE_PARTITION.to_owned()],
         _ => Vec::new(),

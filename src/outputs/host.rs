@@ -72,5 +72,5 @@ impl OutputHost {
 }
 
 fn binding_of(output: &Output) -> String {
-    binding(&serde_json::from_str(&output.definition).unwrap_or_default())
+    binding(&output.settings())
 }

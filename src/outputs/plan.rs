@@ -69,7 +69,7 @@ pub(crate) async fn plan(
     check_name(&name)?;
     check_size("output", &keys)?;
     let before = catalog.require_output(&space, &name).ok();
-    let stored: Json = before.and_then(|it| serde_json::from_str(&it.definition).ok()).unwrap_or_default();
+    let stored = before.map(|it| it.settings()).unwrap_or_default();
     if let Some(http) = keys.get_mut("http") {
         headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
     }

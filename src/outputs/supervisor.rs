@@ -80,7 +80,7 @@ impl Supervisor {
             if let Some(known) = self.outputs.get_mut(&output.id).filter(|it| has_same_settings(&it.output)) {
                 known.output = Arc::clone(output);
             } else {
-                let keys = serde_json::from_str(&output.definition).unwrap_or_default();
+                let keys = output.settings();
                 let is_bridge = target_of(&keys).is_some_and(|(name, _)| name == "mqtt");
                 let runner = self.outputs.remove(&output.id).and_then(|known| known.runner);
                 self.outputs.insert(

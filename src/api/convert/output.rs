@@ -35,7 +35,7 @@ pub fn keys_to_pb(output: &Output) -> pb::Output {
 
 /// As [`keys_to_pb`], for a caller who must not see credentials.
 pub fn keys_without_header_values(output: &Output) -> pb::Output {
-    let mut settings: Json = serde_json::from_str(&output.definition).unwrap_or_default();
+    let mut settings = output.settings();
     settings.get_mut("http").into_iter().for_each(headers::hide_values);
     pb::Output { name: output.name.to_string(), ..keys::from_json(&settings.to_string()) }
 }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_engine::domain::claims::Claims;
 use rookery_engine::domain::identity::{Issuer, SingleSignOn};
+use rookery_engine::domain::json_value;
 use rookery_identity::oauth::{DeviceAuthorization, error_text};
 use rookery_identity::{Identities, IssuerClient, ProviderError, TokenFailure};
 use serde_json::Value;
@@ -170,7 +171,7 @@ impl SsoProvider {
             form.extend(secret.map(|secret| ("client_secret", secret)));
         }
         let response = self.client.post_form(url, &form, basic).await?;
-        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let body = json_value::parse(&response.body).unwrap_or_default();
         match (response.status, body["error"].as_str()) {
             (200, None) if body.is_object() => Ok(body),
             (..500, Some(code)) => {

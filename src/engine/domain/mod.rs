@@ -22,7 +22,8 @@
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`] and a [`topic_list`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
-//!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`], [`der`], [`json_scanner`], [`json_text`];
+//!   [`certificate_expiry`], [`plain_text`], [`amount`], [`hex`], [`der`], [`json_scanner`], [`json_text`],
+//!   [`json_value`];
 //! * memory layout: large tables keep their idle records [`packed`];
 //! * for tests: [`visits`] counts the work that must not grow with the fleet.
 //!
@@ -53,6 +54,7 @@ pub mod interest;
 pub mod interest_cache;
 pub mod json_scanner;
 pub mod json_text;
+pub mod json_value;
 pub mod kind;
 pub mod lifecycle;
 pub mod listening_clock;

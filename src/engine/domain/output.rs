@@ -11,6 +11,7 @@ use smol_str::SmolStr;
 use super::address::{CanonicalTopic, LIFECYCLE, TopicClass};
 use super::alarm::AlarmRule;
 use super::interest::{Rename, alias_names};
+use super::json_value;
 use super::principal::SpaceId;
 use super::queue::policy::QueuePolicy;
 use super::queue::{QueueId, QueueLimits};
@@ -63,6 +64,11 @@ pub struct StatedLimits {
 }
 
 impl Output {
+    /// The parsed `definition`.
+    pub fn settings(&self) -> serde_json::Value {
+        json_value::parse(self.definition.as_bytes()).unwrap_or_default()
+    }
+
     /// The policy of the output's queue with this ID. Stated limits apply to messages and dead letters separately.
     /// Without them, messages are unlimited and dead letters are `auto`, if the format `has_auto`.
     pub fn queue_policy(&self, id: QueueId, has_auto: bool) -> QueuePolicy {

@@ -259,7 +259,7 @@ impl RestoredContent {
 
 /// Whether an output connects to another system. Only `republish`, `child` and `alarm` stay within the cluster.
 fn is_external(output: &Output) -> bool {
-    let settings: serde_json::Value = serde_json::from_str(&output.definition).unwrap_or_default();
+    let settings = output.settings();
     settings.get("republish").is_none() && settings.get("child").is_none() && output.alarm.is_none()
 }
 

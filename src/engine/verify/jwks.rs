@@ -9,6 +9,7 @@ use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 use super::public_key::{self, KeyKind};
+use crate::domain::json_value;
 use crate::input::pem;
 
 /// Maximum number of usable keys in a set.
@@ -318,7 +319,7 @@ impl KeySet {
 }
 
 fn listed_keys(json: &[u8]) -> Result<Vec<Value>, KeySetError> {
-    let mut document: Value = serde_json::from_slice(json)
+    let mut document = json_value::parse(json)
         .map_err(|error| KeySetError::Syntax { line: error.line(), column: error.column() })?;
     match document.get_mut("keys").map(Value::take) {
         Some(Value::Array(keys)) => Ok(keys),

@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 use super::jwks::{JwtAlgorithm, KEYS_TRIED_MAX, KeySet, VerifyingKey};
 use super::shared_secret::{HmacAlgorithm, SharedSecret};
 use crate::domain::claims::Claims;
+use crate::domain::json_value;
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum size of a token from an unauthenticated client.
@@ -197,7 +198,7 @@ impl SignedJwt {
 }
 
 fn decode_object(part: &str) -> Option<Map<String, Value>> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+    json_value::parse_object(&URL_SAFE_NO_PAD.decode(part).ok()?)
 }
 
 #[cfg(test)]
@@ -244,6 +245,13 @@ mod tests {
             let verified = sign(seed, &header, &json!({})).and_then(|token| token.verify_signature(&keys));
             assert_eq!(verified, expected, "{header}");
         }
+    }
+
+    #[test]
+    fn json_in_a_string_of_a_claim_stays_a_string() {
+        let groups = json!({"$serde_json::private::RawValue": r#"["admins"]"#});
+        let token = sign(1, &json!({"alg": "EdDSA"}), &json!({"groups": groups})).unwrap();
+        assert_eq!(token.claims().get("groups"), Some(&groups));
     }
 
     #[test]

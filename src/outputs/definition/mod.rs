@@ -29,6 +29,7 @@ use rookery_egress::error::InvalidKey;
 use rookery_egress::settings::resource::{time, within};
 use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGISTRIES};
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
+use rookery_engine::domain::json_value;
 use rookery_engine::domain::lifecycle::LifecycleKind;
 use rookery_engine::domain::output::{Intake, StatedLimits};
 use rookery_engine::domain::principal::SpaceId;
@@ -178,7 +179,8 @@ impl Definition {
     /// Parses a definition that is stored in the catalog.
     pub fn of_stored(definition: &str, space: &SpaceId) -> Result<Self, InvalidKey> {
         Self::read(
-            &serde_json::from_str(definition).map_err(|error| InvalidKey::new("definition", error))?,
+            &json_value::parse(definition.as_bytes())
+                .map_err(|error| InvalidKey::new("definition", error))?,
             space,
         )
     }

@@ -11,7 +11,7 @@ use rookery_egress::error::InvalidKey;
 use rookery_egress::failure::{Blame, SendFailure};
 use rookery_egress::url::HostPort;
 use rookery_egress::web::{WebClient, WebSettings, basic_login, encoded};
-use serde_json::Value as Json;
+use rookery_engine::domain::json_value;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -103,7 +103,7 @@ impl OauthClient {
 
 /// The value of `Authorization` and its lifetime, from the body of a successful token response.
 pub fn parse_token_response(body: &[u8]) -> Option<(HeaderValue, Duration)> {
-    let json: Json = serde_json::from_slice(body).ok()?;
+    let json = json_value::parse(body).ok()?;
     let token = json["access_token"].as_str().filter(|token| !token.is_empty())?;
     let header = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
     // Some servers send the number as a string.

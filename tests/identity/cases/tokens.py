@@ -121,7 +121,8 @@ def claims_become_labels(stage):
     [name] = fleet.devices().keys() - {"local", "listed"}
     assert first.try_publish("sites/riga/a") and connect("riga").try_publish(f"users/{name}/a")
     assert connect("oslo").try_publish("sites/oslo/a") and first.try_publish("sites/riga/a")
-    for site in (None, "+", "#", "oslo/a", ["oslo"]):
+    # The JSON library would read the last one as the string "oslo".
+    for site in (None, "+", "#", "oslo/a", ["oslo"], {"$serde_json::private::RawValue": '"oslo"'}):
         assert not connect(site).try_publish("sites/oslo/a"), site
         same(fleet.devices()[name]["labels"], {})
     assert not fleet.connect(provider.token(name, AUDIENCE)).try_publish(f"users/{name}/a")

@@ -19,6 +19,7 @@ use super::{WireError, required};
 use crate::domain::catalog::OutputChange;
 use crate::domain::connection_event::End;
 use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::json_value;
 use crate::domain::lifecycle::{LifecycleEvent, LifecycleKind};
 use crate::domain::output::{Intake, Output, StatedLimits};
 use crate::domain::queue::envelope::{AppendPosition, DeadLetterCause, Envelope};
@@ -65,7 +66,7 @@ pub(super) fn output_to_wire(output: &Output) -> pb::Output {
 
 /// Only the definition tells a stated limit from a default, in every format.
 fn stated_limits(definition: &str) -> StatedLimits {
-    let keys: serde_json::Value = serde_json::from_str(definition).unwrap_or_default();
+    let keys = json_value::parse(definition.as_bytes()).unwrap_or_default();
     StatedLimits { bytes: !keys["queue"]["bytes"].is_null(), age: !keys["queue"]["age"].is_null() }
 }
 
