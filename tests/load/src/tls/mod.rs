@@ -51,10 +51,13 @@ pub enum Trust {
     Anyone,
 }
 
-/// The same algorithms as in the server.
+/// The same algorithms as in the server. X25519 comes first, as with OpenSSL; the provider's own first group is P-384,
+/// which makes a handshake several times as expensive.
 fn provider() -> Arc<CryptoProvider> {
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; it is otherwise supported")]
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 /// Client TLS without resumption: every connection costs a full handshake.
