@@ -1,6 +1,6 @@
 //! The output settings that the catalog and the queues need: message selection and queue limits.
 //!
-//! All other settings are in the output's definition, which only the package `rookery-outputs` parses.
+//! All other settings are in the output's definition, which only the package `rookery-outputs` validates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
