@@ -24,6 +24,14 @@ pub fn parse_object(text: &[u8]) -> Option<Map<String, Value>> {
     }
 }
 
+/// For `#[serde(deserialize_with)]` on a field that may hold any JSON value.
+///
+/// # Errors
+/// Those of `parser`.
+pub fn optional<'de, D: Deserializer<'de>>(parser: D) -> Result<Option<Value>, D::Error> {
+    Ok(Option::deserialize(parser)?.map(|Literal(value)| value))
+}
+
 /// A value in which no key has a special meaning.
 struct Literal(Value);
 

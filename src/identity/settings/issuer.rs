@@ -11,6 +11,7 @@ use rookery_engine::domain::identity::{
     BoundIdentity, IdentityEndpoint, Issuer, JWKS_BYTES_MAX, MqttBinding, RoleMapping, SHARED_SECRET,
     SingleSignOn,
 };
+use rookery_engine::domain::json_value;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::{FolderGrant, Role};
@@ -46,6 +47,7 @@ const ROLES: [Role; 8] = [
 struct IssuerKeys {
     url: String,
     discovery_url: Option<String>,
+    #[serde(deserialize_with = "json_value::optional")]
     jwks: Option<Json>,
     shared_secret: Option<IgnoredAny>,
     allow_short_secret: bool,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_engine::domain::json_value;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -16,6 +17,7 @@ use super::target::{
 pub(crate) struct Keys {
     pub topics: Vec<String>,
     pub stream: Option<String>,
+    #[serde(deserialize_with = "json_value::optional")]
     pub decode: Option<Json>,
     pub when: Option<String>,
     pub each: Option<String>,

@@ -48,6 +48,7 @@ fn a_wrong_key_is_named_and_no_secret_is_repeated() {
         (json!({ "queue": { "bytes": "1GB" } }), "queue.bytes", "1MiB"),
         (json!({ "parallel": 0 }), "parallel", "must be 1 to 64"),
         (json!({ "format": "xml" }), "format", "expected one of"),
+        (json!({ "decode": { "$serde_json::private::RawValue": "\"cbor\"" } }), "decode", "must be json"),
         (json!({ "fields": { "a": "item" } }), "fields.a", "needs `each`"),
         (json!({ "format": "raw", "http": { "url": url, "body": "lines" } }), "format", "single"),
         (http(json!({ "url": "https://u:sesame@example.com" })), "http.url", "no password"),

@@ -138,6 +138,7 @@ def invalid_settings(stage):
         ("jwks", {"jwks": jwks, "sso": sso}),
         ("jwks", {"jwks": {"json": json.dumps({"keys": [{"kty": "oct", "k": PASSWORD}]})}}),
         ("jwks", {"jwks": PASSWORD}),
+        ("jwks", {"jwks": {"$serde_json::private::RawValue": json.dumps(jwks)}}),
         ("tls", {"tls": False}),
         ("issuer", {"url": "x" * 300_000}),
     ]
