@@ -1,4 +1,4 @@
-# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.11.0 .
+# Built from the repository's root: docker build -f deploy/Dockerfile -t rookery:0.12.0 .
 
 FROM rust:1.100-trixie AS build
 WORKDIR /source

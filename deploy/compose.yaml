@@ -6,7 +6,7 @@
 # of clusters that were started without one.
 
 x-node: &node
-  image: rookery:0.11.0
+  image: rookery:0.12.0
   pull_policy: never
   restart: unless-stopped
   read_only: true

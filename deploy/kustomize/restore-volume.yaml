@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/component: voter
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   annotations:
     argocd.argoproj.io/sync-options: Prune=false
     helm.sh/resource-policy: keep

@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/component: restore
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   annotations:
     rookery/checksum: 58aad1fa2bc04cff
 spec:
@@ -33,7 +33,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: "rookery:0.11.0"
+          image: "rookery:0.12.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args: [backup, restore, "/backups", --to=/var/lib/rookery, --replace]

@@ -11,7 +11,7 @@ replicas:
 images:
   - name: rookery
     newName: rookery
-    newTag: 0.11.0
+    newTag: 0.12.0
 generatorOptions:
   # The name stays the same when the content changes, so that new secrets restart no node.
   disableNameSuffixHash: true

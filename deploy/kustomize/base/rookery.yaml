@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   podSelector:
     matchLabels:
@@ -39,7 +39,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   maxUnavailable: 1
   selector:
@@ -56,7 +56,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   maxUnavailable: 1
   selector:
@@ -73,7 +73,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 ---
 # The nodes record here that their cluster exists. After that, a pod with an empty volume joins the cluster and never
 # bootstraps a second one.
@@ -86,7 +86,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   annotations:
     helm.sh/resource-policy: keep
     rookery/key: cluster-1
@@ -100,7 +100,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -120,7 +120,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -140,7 +140,7 @@ metadata:
     app.kubernetes.io/component: peers
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -161,7 +161,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -180,7 +180,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   type: ClusterIP
   selector:
@@ -199,7 +199,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   type: ClusterIP
   selector:
@@ -219,7 +219,7 @@ metadata:
     app.kubernetes.io/component: voter
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   annotations:
     rookery/replicas-by-values: "3"
 spec:
@@ -277,7 +277,7 @@ spec:
               app.kubernetes.io/component: voter
       containers:
         - name: rookery
-          image: "rookery:0.11.0"
+          image: "rookery:0.12.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
@@ -383,7 +383,7 @@ metadata:
     app.kubernetes.io/component: edge
     app.kubernetes.io/instance: rookery
     app.kubernetes.io/name: rookery
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   annotations:
     rookery/replicas-by-values: "0"
 spec:
@@ -441,7 +441,7 @@ spec:
               app.kubernetes.io/component: edge
       containers:
         - name: rookery
-          image: "rookery:0.11.0"
+          image: "rookery:0.12.0"
           imagePullPolicy: IfNotPresent
           command: [rookery]
           args:
