@@ -28,7 +28,7 @@ use sha2::{Digest as _, Sha256};
 use super::{Answer, file, is_within, unpack};
 
 /// Each release, with the Unix time an hour after its files were written.
-const RELEASES: [(&str, i64); 8] = [
+const RELEASES: [(&str, i64); 9] = [
     ("0.3.0", 1_798_409_546),
     ("0.4.0", 1_798_629_089),
     ("0.5.0", 1_798_734_261),
@@ -37,6 +37,7 @@ const RELEASES: [(&str, i64); 8] = [
     ("0.8.0", 1_798_987_917),
     ("0.9.0", 1_799_072_813),
     ("0.10.0", 1_799_179_189),
+    ("0.11.0", 1_799_534_670),
 ];
 /// The addresses that are stored in the files.
 const PEERS: [&str; 3] = ["127.56.12.1:28550", "127.56.12.2:28550", "127.56.12.3:28550"];

@@ -49,10 +49,10 @@ fn data_directories_open_and_open_again() {
     }
 }
 
-/// A node of 0.10.0 can write any older format. Such a directory switches to the newest format before it serves.
+/// Earlier releases can hold an older format. Such a directory switches to the newest format before it serves.
 #[test]
 fn directories_that_held_an_old_format_switch_at_their_start() {
-    for format in [2, 4, 9] {
+    for format in [2, 4, 9, 10] {
         let archive = format!("format-{format}.tar.gz");
         let directory = unpack("held", &archive);
         let mut held = Node::command(Path::new(binary()), &directory);
