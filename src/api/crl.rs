@@ -9,7 +9,7 @@ use rookery_engine::domain::catalog::{
     Catalog, Command, CrlUpload, Rejection, RevocationPlan, RevocationTable,
 };
 use rookery_engine::input::crl::{CRL_FILE_BYTES_MAX, CrlFileError};
-use rookery_engine::store::{CatalogHandle, Feature, StoreError};
+use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_engine::verify::crl::{self, CrlError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -63,8 +63,7 @@ impl CrlUploads {
     ///
     /// # Errors
     /// INVALID_ARGUMENT for a list that is not accepted, RESOURCE_EXHAUSTED above a limit, or the store's error.
-    pub async fn store(&self, catalog: &CatalogHandle, mut request: CrlRequest) -> Result<StoredCrl, Status> {
-        request.upload.postpones_warnings = catalog.supports(Feature::CRL_SCHEDULES);
+    pub async fn store(&self, catalog: &CatalogHandle, request: CrlRequest) -> Result<StoredCrl, Status> {
         let is_dry_run = request.is_dry_run;
         let permit = Arc::new(Arc::clone(&self.permits).acquire_owned().await.ok());
         let upload = Arc::new(run_with(&permit, move || verified(request)).await?);
@@ -76,10 +75,6 @@ impl CrlUploads {
             let before = first_before.get_or_insert(before).clone();
             let proposing = async {
                 let commands: Vec<_> = changes.into_iter().map(Command::ChangeRevocations).collect();
-                // Check all batches first, because a later one may need a newer format.
-                for command in &commands {
-                    catalog.until_writable(command).await?;
-                }
                 for command in commands.iter().filter(|_| !is_dry_run) {
                     catalog.make(command).await?;
                 }

@@ -103,12 +103,6 @@ impl GivenSessionSettings {
         Self { expiry_s: Some(expiry_s), ..Self::default() }
     }
 
-    /// Whether any limit is `auto`, which a server before format 11 would ignore.
-    pub fn has_auto(self) -> bool {
-        let queues = [self.device_queue, self.backend_queue].into_iter().flatten();
-        queues.flat_map(|it| [it.auto_messages, it.auto_bytes, it.auto_age]).any(|it| it == Some(true))
-    }
-
     /// Unsets the values that equal the defaults of a new registry or broker. A server that sets no `auto_` flag
     /// reports the defaults as numbers.
     #[must_use]

@@ -6,29 +6,14 @@ use std::cell::OnceCell;
 use rookery_engine::domain::catalog::{Catalog, Device, StoredMessage};
 use rookery_engine::domain::json_scanner::json_members;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::features::FORMAT_10;
-use rookery_engine::store::{Feature, StoreError};
 use rookery_outputs::budget::Budget;
 use rookery_outputs::datum::Datum;
 use rookery_outputs::decode::PayloadDecoder;
 use rookery_outputs::expression::{
-    CONFIG_KEY_PREFIX, Expression, LABEL_PREFIX, NoValue, PART_PREFIX, ROLLOUT_PREFIX, STATE_KEY_PREFIX,
-    Variables,
+    CONFIG_KEY_PREFIX, LABEL_PREFIX, NoValue, PART_PREFIX, ROLLOUT_PREFIX, STATE_KEY_PREFIX, Variables,
 };
 
 use super::twin::StoredTwin;
-
-/// Rejects a variable that the previous release lacks, because a node of that release could get the next page of a
-/// search, or run the rollout.
-///
-/// # Errors
-/// [`StoreError::OldFormat`].
-pub fn check_format(expression: &Expression, catalog: &Catalog) -> Result<(), StoreError> {
-    if expression.variables.contains("alarms") && !catalog.has_entered_format(Feature::ALARMS.format) {
-        return Err(StoreError::unsupported(Feature::ALARMS, FORMAT_10));
-    }
-    Ok(())
-}
 
 /// Runs `verdict` with the variables of a device. It runs twice if a document cannot be read.
 ///

@@ -10,13 +10,11 @@ use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::output::{Intake, Output};
+use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::Feature;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
-use crate::definition::alarm::selects_only_alarms;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
@@ -73,13 +71,11 @@ pub(crate) async fn plan(
     if let Some(http) = keys.get_mut("http") {
         headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
     }
-    if built_in_receive::mark(&mut keys, &stored, &space) {
-        host.environment.catalog.until_supported(Feature::BUILT_IN_RECEIVE).await?;
-    }
+    built_in_receive::mark(&mut keys, &stored, &space);
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
-    check_alarm_use(host, &definition, before.map(|it| &**it)).await?;
+    check_alarm_use(&definition, before.map(|it| &**it))?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
     if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes {
         let rule = format!(
@@ -117,11 +113,7 @@ pub(crate) async fn plan(
     } else {
         Vec::new()
     };
-    let reads = |name: &str| definition.expressions().any(|(_, it)| it.variables.contains(name));
-    if reads("response_topic") || reads("correlation_data") {
-        host.environment.catalog.until_supported(Feature::REQUEST_VARIABLES).await?;
-    }
-    let reads_client_id = reads("client_id");
+    let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let removed_filters =
         before.map(|before| removed_filters(before, &definition.target)).unwrap_or_default();
     let output = Output {
@@ -145,21 +137,13 @@ pub(crate) async fn plan(
     Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, secrets })
 }
 
-/// Checks that an output stays an alarm rule or another output, and that the data format has what it needs of alarms.
-async fn check_alarm_use(
-    host: &OutputHost,
-    definition: &Definition,
-    before: Option<&Output>,
-) -> Result<(), OutputError> {
+/// Checks that an output stays an alarm rule or another output.
+fn check_alarm_use(definition: &Definition, before: Option<&Output>) -> Result<(), OutputError> {
     let is_rule = definition.alarm.is_some();
     if before.is_some_and(|before| before.alarm.is_some() != is_rule) {
         let rule =
             "an output cannot change to or from the target alarm; delete it first, or choose another name";
         return Err(InvalidKey::new("target", rule).into());
-    }
-    let reads_events = matches!(&definition.intake, Intake::Topics(filters) if filters.iter().any(|it| selects_only_alarms(it)));
-    if is_rule || reads_events {
-        host.environment.catalog.until_supported(Feature::ALARMS).await?;
     }
     Ok(())
 }

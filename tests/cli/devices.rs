@@ -93,7 +93,7 @@ fn a_twin_as_json_has_all_fields_and_the_digits_of_its_numbers() {
     folder.run(&["twin", "set", "pump", "--part", "tariff", "-f", file.to_str().unwrap()]);
     let shown = folder.run(&["twin", "get", "pump", "--part", "tariff", "--format", "json"]);
     let fields = "device_id part config config_version config_time state state_time difference in_sync state_error \
-         overwritten_by unchanged";
+         unchanged";
     assert_eq!(keys(&shown).join(" "), fields);
     for part in
         ["\"big\": 123456789012345678901234567890,", "\"n\": 30,", "\"price\": 2.10\n", "\"state\": null"]

@@ -95,7 +95,7 @@ fn the_status_has_the_shape_that_tools_rely_on() {
     let writes_the_newest = || {
         table = run(&node, &["cluster", "status"]);
         let head = table.lines().next().expect("a line about the cluster");
-        head.starts_with("cluster ") && head.ends_with(", format 11")
+        head.starts_with("cluster ") && head.ends_with(", format 12")
     };
     assert!(holds_within(WAIT, writes_the_newest), "{table}");
     assert!(table.contains(" NAME ") && table.contains("| leader"), "{table}");

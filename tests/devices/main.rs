@@ -126,7 +126,6 @@ cases!(faults {
 cases!(calls {
     outcomes,
     long_replies_retries_and_operators,
-    beside_the_previous_release,
     a_retry_on_another_node_gets_the_reply,
     a_fleet_sends_long_replies_at_once,
 });
@@ -328,11 +327,9 @@ cases!(revocation_tools {
 
 cases!(defaults {
     new_omitted_stated_and_exported,
-    the_same_while_format_10_is_held,
     rules_are_checked_with_the_resulting_setting,
     why_names_a_missing_dollar,
     stored_in_format_10,
-    rolling_upgrade_from_the_previous_release,
     header_values_are_hidden,
 });
 

@@ -55,7 +55,6 @@ cases!(session_claims {
     shared_subscriptions,
     reassigned_messages,
     other_credentials,
-    a_session_of_format_4_gets_its_claims,
 });
 cases!(topic_lists {
     an_owner_shares_a_device_with_a_guest,

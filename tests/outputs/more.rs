@@ -53,7 +53,6 @@ cases!(alarms in alarms_in_operation {
     restore,
     limits,
     children_and_stored_states,
-    beside_the_previous_release,
 });
 cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian });
 cases!(editor in editor { child_target, republish_target });

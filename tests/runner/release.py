@@ -7,10 +7,10 @@ from pathlib import Path
 
 from .jobs import ROOT, Job, Result
 
-VERSION = "0.10.0"
-COMMIT = "1acb4a0"
+VERSION = "0.11.0"
+COMMIT = "2722540"
 # The newest data format that it writes.
-FORMAT = 10
+FORMAT = 11
 BINARY = ROOT / "tests/.cache" / f"rookery-{VERSION}"
 
 

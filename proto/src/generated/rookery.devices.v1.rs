@@ -3646,10 +3646,6 @@ pub struct Twin {
     /// Why the stored state cannot be read. Absent if it is a JSON object, or if the device has reported none.
     #[prost(string, optional, tag = "120")]
     pub state_error: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only in the response to an update: the unfinished rollouts in which the device is pending, and which will give one
-    /// of the updated keys another value. Empty from data format 11 on, because these rollouts then skip the device.
-    #[prost(string, repeated, tag = "230")]
-    pub overwritten_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only in the response to an update: true if the config was already as requested, so that nothing was published.
     #[prost(bool, tag = "270")]
     pub unchanged: bool,

@@ -6531,7 +6531,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 180, 211, 212, 213, 221, 380"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 400, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 180, 211, 212, 213, 221, 380"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6569,6 +6569,9 @@ pub mod snapshot_item {
         /// Present, and true, once a command of format 11 has been applied.
         #[prost(bool, tag = "260")]
         HasFormat11(bool),
+        /// Present, and true, once a command of format 12 has been applied.
+        #[prost(bool, tag = "400")]
+        HasFormat12(bool),
         #[prost(message, tag = "4")]
         Registry(super::Registry),
         #[prost(message, tag = "5")]

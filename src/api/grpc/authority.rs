@@ -5,7 +5,6 @@ use rookery_engine::domain::authority::Authority;
 use rookery_engine::domain::catalog::{Command, CrlUpload, ProvisioningChange, Resource, RevocationChange};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::token::ApiAction;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, authority_service_server::AuthorityService};
 use rookery_proto::rookery::fleet::v1::authority_list::Entry;
 use tonic::{Request, Response, Status};
@@ -101,7 +100,7 @@ impl AuthorityService for AuthorityApi {
             .map_err(ApiError::from)?;
         // A taken name is the more basic mistake, which the catalog reports.
         let is_name_free = all.iter().all(|it| it.name != new.name);
-        if upload.ancestry.is_none() && is_name_free && self.backend.catalog.supports(Feature::CA_LINKS) {
+        if upload.ancestry.is_none() && is_name_free {
             let table = self.backend.catalog.read(|it| it.revocations().clone());
             namesakes::require_decision(&table, &new, &all).map_err(ApiError::from)?;
         }

@@ -13,7 +13,6 @@ use rookery_engine::domain::device_command::{
 };
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::not_sent::NotSentCause;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::CommandService};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
@@ -185,9 +184,8 @@ impl CommandService for CommandApi {
             .unwrap_or(LIFETIME_DEFAULT_S);
         // A retry with the same idempotency key gets the same ID, which the catalog deduplicates.
         let id = CommandId(call.repeatable_number(device.as_str()));
-        let keeps_long_reply = request.expect_reply && self.backend.catalog.supports(Feature::CALLS);
         let command = MailboxCommand {
-            kind: if keeps_long_reply { CommandKind::LongReply } else { CommandKind::ShortReply },
+            kind: if request.expect_reply { CommandKind::LongReply } else { CommandKind::ShortReply },
             subtopic: subtopic("subtopic", &request.subtopic).map_err(ApiError::from)?.map(Into::into),
             key: request.key.into(),
             expects_reply: request.expect_reply,

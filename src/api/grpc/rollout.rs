@@ -10,7 +10,6 @@ use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::check_name;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -21,7 +20,6 @@ use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
-use crate::fleet::device_variables;
 use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::RolloutPlan;
 
@@ -50,7 +48,6 @@ fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Resul
     let registry = view.require_registry(&request.registry_id)?.id.clone();
     let spec = convert::spec_from_pb(request.spec.unwrap_or_default())?;
     let plan = RolloutPlan::compile(&spec).map_err(|error| FieldViolation::new(error.field, error.rule))?;
-    plan.expressions().try_for_each(|(_, it)| device_variables::check_format(it, &view))?;
     let mut rollout = Rollout::new(rand::random(), registry, name.into(), spec, clock::now());
     if let Some(existing) = view.check_new_rollout(&rollout)? {
         return Ok(Prepared::Existing(Arc::clone(existing)));
@@ -135,18 +132,7 @@ impl RolloutApi {
         }
         let wave = u8::try_from(request.wave - 1)
             .map_err(|_| invalid(format!("must be a wave of the rollout (got {})", request.wave)))?;
-        let (catalog, registry, name) = (&self.backend.catalog, &request.registry_id, &request.name);
-        if catalog.supports(Feature::WAVE_APPROVALS) {
-            return self.change(call, registry, name, RolloutAction::Approve { wave }).await;
-        }
-        // The log of format 10 cannot name the wave, so this node checks it just before.
-        catalog.catch_up(None).await.map_err(ApiError::from)?;
-        let found = catalog.read(|it| it.require_rollout(&RegistryId::new(registry), name).cloned());
-        let rollout = found.map_err(ApiError::from)?;
-        match rollout.check_approval(wave).map_err(ApiError::from)? {
-            true => self.change(call, registry, name, RolloutAction::Resume { accept_failures: false }).await,
-            false => Ok(Response::new(convert::rollout(&rollout))),
-        }
+        self.change(call, &request.registry_id, &request.name, RolloutAction::Approve { wave }).await
     }
 
     /// Waits briefly until a bulk change has reached its devices, so that the caller's next change comes after it.

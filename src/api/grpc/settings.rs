@@ -4,7 +4,6 @@ use rookery_engine::domain::catalog::{
     AttributesPatch, Change, SpaceSetting, SpaceSettingsPatch, UpdateBroker, UpdateRegistry,
 };
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
@@ -80,7 +79,7 @@ impl SettingsService for SettingsApi {
         let wanted = refused_publish(request.refused_publish).map_err(ApiError::from)?;
         let sessions = sessions_patch(request.session_expiry_s, request.device_queue, request.backend_queue)
             .map_err(ApiError::from)?;
-        let mut sessions = SpaceSettingsPatch {
+        let sessions = SpaceSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
             disconnect_expired_certificates: request.disconnect_expired_certificates,
@@ -96,9 +95,6 @@ impl SettingsService for SettingsApi {
             self.backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
         }
         let (Backend { catalog, queues, .. }, space) = (&self.backend, self.find(&request.space_id)?.0);
-        if !catalog.supports(Feature::AUTO_QUEUES) {
-            sessions.fit_queues_to_format_10();
-        }
         if !request.discard {
             discarding::check_settings(queues, catalog.view(), space.clone(), &sessions).await?;
         }

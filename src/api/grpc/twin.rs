@@ -20,20 +20,18 @@ use rookery_engine::domain::rollout::spec::RolloutPayload;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::twin::{TwinDocument, topic};
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::{CatalogHandle, Feature, StoreError};
+use rookery_engine::store::{CatalogHandle, StoreError};
 use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinService};
 use tokio::sync::{Mutex, Semaphore};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
-use super::status::scan::{SCANS_MAX, on_own_thread};
+use super::status::scan::SCANS_MAX;
 use super::status::time_limit::ScanTimeLimit;
 use crate::api::body::convert;
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::validate::{FieldViolation, subtopic};
-use crate::fleet::rollouts::plan::{DeviceInView, PlanCache};
-use crate::fleet::rollouts::standing;
 use crate::fleet::twin::{StoredTwin, difference, document};
 
 /// The number of lock stripes.
@@ -127,7 +125,6 @@ impl TwinReading {
             state_time: self.stored.state.as_ref().map(|it| timestamp(it.at)),
             difference: difference.to_string(),
             in_sync: difference.is_empty(),
-            overwritten_by: Vec::new(),
             unchanged: false,
         }
     }
@@ -194,30 +191,10 @@ impl TwinApi {
     }
 
     /// The unfinished rollouts that contradict a change, and have not started its device.
-    async fn rivals(
-        &self,
-        change: Arc<ConfigChange>,
-    ) -> Result<Vec<(Arc<Rollout>, OverriddenRollout)>, Status> {
+    async fn overridden_rollouts(&self, change: Arc<ConfigChange>) -> Result<Vec<OverriddenRollout>, Status> {
         let patches = self.backend.catalog.read(|catalog| change.open_patches(catalog));
         let bytes = patches.iter().map(|it| change.patch_of(it).map_or(0, str::len)).sum();
-        let with_override = move |it: Arc<Rollout>| change.override_of(&it).map(|found| (it, found));
-        convert(bytes, move || patches.into_iter().filter_map(with_override).collect()).await
-    }
-
-    /// The rivals that will undo a part of a change, because the cluster's format cannot record the override.
-    async fn overwriters(&self, device: String, rivals: Vec<Arc<Rollout>>) -> Result<Vec<String>, Status> {
-        if rivals.is_empty() {
-            return Ok(Vec::new());
-        }
-        let catalog = self.backend.catalog.view();
-        on_own_thread(&self.evaluations, move || {
-            let Some(device) = catalog.device(&device) else { return Ok(Vec::new()) };
-            let (seen, mut plans) =
-                (DeviceInView { catalog: &catalog, device, now: clock::now() }, PlanCache::default());
-            let pending = rivals.iter().filter(|it| standing::is_pending(it, seen, &mut plans));
-            Ok(pending.map(|it| it.name.to_string()).collect())
-        })
-        .await
+        convert(bytes, move || patches.iter().filter_map(|it| change.override_of(it)).collect()).await
     }
 
     /// Retries on version conflicts. Each conflict means that another update succeeded, so the system as a whole makes
@@ -284,15 +261,10 @@ impl TwinService for TwinApi {
         .await??;
         // This comes first, so that its failure cannot hide that the change was stored.
         let change = Arc::new(change);
-        let (rivals, overridden): (Vec<_>, Vec<_>) =
-            self.rivals(Arc::clone(&change)).await?.into_iter().unzip();
-        let (overridden, overwritten_by) = match self.backend.catalog.supports(Feature::TWIN_OVERRIDES) {
-            true => (overridden, Vec::new()),
-            false => (Vec::new(), self.overwriters(change.request.device_id.clone(), rivals).await?),
-        };
+        let overridden = self.overridden_rollouts(Arc::clone(&change)).await?;
         let _guard = self.locks[stripe].lock().await;
         let twin = Self::change(&self.backend.catalog_for(&call), change, &overridden).await?;
-        Ok(Response::new(pb::Twin { overwritten_by, ..twin }))
+        Ok(Response::new(twin))
     }
 
     async fn resend(

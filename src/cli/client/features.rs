@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_engine::store::Feature;
-use rookery_engine::store::features::FORMAT_10;
+use rookery_engine::store::features::FORMAT_11;
 use rookery_proto::rookery::admin::v1::CallerDetails;
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use super::Client;
 use crate::error::CliError;
 
 /// What every change needs: the previous release's format.
-const CHANGES: Feature = Feature::since(FORMAT_10, "changes with this CLI");
+const CHANGES: Feature = Feature::since(FORMAT_11, "changes with this CLI");
 
 /// Together five seconds, which covers several of the leader's format checks.
 const FORMAT_POLLS_MAX: usize = 20;

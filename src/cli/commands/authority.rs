@@ -1,7 +1,6 @@
 //! `rookery registry authority` and `rookery registry unblock`.
 
 use prost_reflect::DynamicMessage;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::Authority;
 use serde_json::json;
 
@@ -86,9 +85,6 @@ impl CommandContext {
     }
 
     async fn add_authority(&mut self, arguments: &NewAuthority) -> Result<(), CliError> {
-        if arguments.namesake.continues.is_some() || arguments.namesake.unrelated {
-            self.client.require_feature(Feature::CA_LINKS).await?;
-        }
         let request = json!({
             "name": arguments.name,
             "continues": arguments.namesake.continues.as_deref().unwrap_or_default(),

@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::DynamicMessage;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_engine::input::file;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::outputs::v1 as pb;
 use serde_json::{Value as Json, json};
 
@@ -347,7 +346,6 @@ impl CommandContext {
         });
         if let Some(path) = &message.sequence {
             request["sequence"] = alarm_preview::read_sequence(path, message.text.encoding)?;
-            self.client.require_feature(Feature::ALARMS).await?;
         }
         let answer = self.client.call(OUTPUTS, "Preview", request).await?;
         let preview: pb::PreviewResponse = typed(&answer)?;

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_engine::input::crl::{self, CRL_FILE_BYTES_MAX, CrlFileError};
 use rookery_engine::input::file;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{RevocationSummary, RevokeCertificatesResponse};
 use serde_json::json;
 use tonic::Code;
@@ -57,7 +56,6 @@ impl CommandContext {
 
     pub(super) async fn link_authority(&mut self, arguments: &LinkArguments) -> Result<(), CliError> {
         let LinkArguments { name, owner, namesake, dry_run } = arguments;
-        self.client.require_feature(Feature::CA_LINKS).await?;
         let request = json!({
             "registry_id": REGISTRY.id_of(&mut self.client, &owner.reference()).await?,
             "name": name,
@@ -75,7 +73,6 @@ impl CommandContext {
 
     pub(super) async fn lock_out(&mut self, arguments: &LockOutArguments) -> Result<(), CliError> {
         let LockOutArguments { name, owner, dry_run, undo } = arguments;
-        self.client.require_feature(Feature::CA_LOCK_OUTS).await?;
         let id = REGISTRY.id_of(&mut self.client, &owner.reference()).await?;
         let action = match undo {
             true => format!("end the lock-out of CA {name:?}"),

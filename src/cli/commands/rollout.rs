@@ -7,7 +7,6 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::input::document::TextEncoding;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
@@ -98,9 +97,6 @@ impl CommandContext {
         accept_failures: bool,
         wave: Option<u32>,
     ) -> Result<(), CliError> {
-        if wave.is_some() {
-            self.client.require_feature(Feature::WAVE_APPROVALS).await?;
-        }
         let registry_id = REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?;
         let mut request = json!({ "registry_id": registry_id, "name": named.name });
         let rollout: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Get", request.clone()).await?)?;

@@ -1,7 +1,6 @@
 //! `create`, `get` and `update` of registries and brokers, including the settings that the Yandex API lacks.
 
 use prost_reflect::DynamicMessage;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
@@ -35,20 +34,11 @@ impl CommandContext {
             let text = "--disconnect-expired-certificates needs --reject-expired-certificates";
             return Err(CliError::NotDone(text.to_owned()));
         }
-        self.require_settings(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
         match settings_request(refused_publish, arguments.sessions, registry) {
             Some(request) => self.update_settings(&id_in(&created)?, request).await,
             None => Ok(()),
-        }
-    }
-
-    /// The previous release would ignore `sessions_per_device`.
-    async fn require_settings(&mut self, registry: &RegistrySettings) -> Result<(), CliError> {
-        match registry.sessions_per_device {
-            Some(1..) => self.client.require_feature(Feature::SESSIONS_PER_DEVICE).await,
-            _ => Ok(()),
         }
     }
 
@@ -87,15 +77,11 @@ impl CommandContext {
         if retained.is_none() && settings.is_none() {
             return self.update_in_folder(kind, arguments).await;
         }
-        self.require_settings(registry).await?;
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
         // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
         self.approve_settings(&id, arguments.sessions, registry, retained).await?;
         if let Some(mut request) = settings {
-            if arguments.sessions.has_auto() {
-                self.client.require_feature(Feature::AUTO_QUEUES).await?;
-            }
             if arguments.discard {
                 request["discard"] = json!(true);
             }

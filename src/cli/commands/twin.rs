@@ -60,12 +60,6 @@ impl CommandContext {
                 "note: the config is unchanged, so nothing was sent; `rookery twin resend{flag}` sends it again"
             ));
         }
-        for rollout in twin.overwritten_by {
-            note(&format!(
-                "warning: rollout {rollout} will overwrite this change when it reaches the device; cancel the rollout, \
-                 or change the device so that it no longer matches"
-            ));
-        }
         self.print_twin(&answer, &device).await
     }
 

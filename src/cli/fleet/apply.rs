@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
-use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
@@ -42,23 +41,8 @@ impl CommandContext {
         if fleet.errors.count() == 0 {
             super::folders::check(&mut self.client, &fleet.objects).await?;
             revivals::select_restored(&mut fleet.objects, restored.unwrap_or_default())?;
-            if fleet.objects.iter().any(Object::has_exceptions) {
-                self.client.require_feature(Feature::APPLY_EXCEPTIONS).await?;
-            }
-            if fleet.objects.iter().any(Object::has_authority_link) {
-                self.client.require_feature(Feature::CA_LINKS).await?;
-            }
-            if fleet.objects.iter().any(Object::has_auto_limit) {
-                self.client.require_feature(Feature::AUTO_QUEUES).await?;
-            }
-            if fleet.objects.iter().any(Object::is_alarm_rule) {
-                self.client.require_feature(Feature::ALARMS).await?;
-            }
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
-        if fleet.errors.count() == 0 && fleet.objects.iter().any(Object::has_session_quota) {
-            self.client.require_feature(Feature::SESSIONS_PER_DEVICE).await?;
-        }
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
         let folder_id = match self.client.folder_id().await {
             // Errors in the file are reported even if the server is unreachable.
@@ -79,10 +63,6 @@ impl CommandContext {
             lists_all_authenticators: fleet.lists_authenticators,
         };
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
-        // The previous release prunes the kinds that the file omits, too.
-        if arguments.prune && planned.removes_omitted_kind(&objects) {
-            self.client.require_feature(Feature::PARTIAL_PRUNING).await?;
-        }
         replaced.add_to(&mut planned);
         let ended = planned.ended.take();
         // A call that fails on `--deletions-max` has already returned the whole plan.

@@ -57,40 +57,6 @@ impl ApplyResults {
     pub(super) fn count(&self, change: Change) -> usize {
         self.changes.iter().filter(|answer| answer.change == change).count()
     }
-
-    /// Whether the plan may remove an item of a kind that the item's owner does not list.
-    pub(super) fn removes_omitted_kind(&self, objects: &[Object]) -> bool {
-        let mut spaces = Vec::new();
-        for (index, object) in objects.iter().enumerate() {
-            match object.message.other() {
-                Some(Message::Registry(it)) => spaces.push((index, it.name.as_str(), Some(it))),
-                Some(Message::Broker(it)) => spaces.push((index, it.name.as_str(), None)),
-                _ => {}
-            }
-        }
-        self.changes.iter().any(|change| match change.object {
-            Some(index) => {
-                let removes = |kind: &str| {
-                    change.details.iter().any(|it| it.starts_with(kind) && it.ends_with(" removed"))
-                };
-                let owner = spaces[..spaces.partition_point(|it| it.0 <= index)].last();
-                let omits_passwords = owner.and_then(|it| it.2).is_some_and(|it| it.omits_passwords);
-                let scope = objects[index].prune_scope;
-                (!scope.certificates && removes("certificate "))
-                    || ((!scope.passwords || omits_passwords) && removes("password "))
-            }
-            // The plan gives the owner's name, which an entry with only an ID may have.
-            None => spaces.iter().any(|&(index, name, registry)| {
-                let scope = objects[index].prune_scope;
-                let omits_kind = match change.kind.as_str() {
-                    "device" => registry.is_some() && !scope.devices,
-                    "output" => !scope.outputs,
-                    _ => false,
-                };
-                omits_kind && (name.is_empty() || change.name.split('/').next() == Some(name))
-            }),
-        })
-    }
 }
 
 /// Sends the objects at the indexes in `order` and collects the results. Records rejections as errors in `fleet`.
@@ -136,10 +102,7 @@ pub(super) async fn call(
         }
         let shows_warnings = object.is_some_and(|it| answers.findings.add(it, &objects[it].title, &answer));
         if let Some(object) = object.filter(|_| is_dry_run && shows_warnings) {
-            // A server of release 0.10.0 repeats revivals as topic warnings.
-            if answer.revivals.is_empty() {
-                warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
-            }
+            warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
             warn_of_permissions(fleet, &objects[object], &answer.permission_warnings);

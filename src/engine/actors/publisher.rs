@@ -21,7 +21,7 @@ use crate::actors::routing::lookup;
 use crate::actors::space::traffic::TenantKey;
 use crate::clock;
 use crate::domain::address::CanonicalTopic;
-use crate::domain::catalog::{Catalog, Command, Limit, MailboxChange, Rejection};
+use crate::domain::catalog::{Catalog, Command, Limit, MailboxChange, MailboxStep, Rejection};
 use crate::domain::device_command::{CommandId, CommandKind, MailboxCommand, MailboxUse, PAYLOAD_BYTES_MAX};
 use crate::domain::kind::Kind;
 use crate::domain::label_source::LabelSource;
@@ -344,8 +344,7 @@ async fn to_mailbox(
         }
         (Some(MailboxUse::Reply(id, has_failed)), Some(device)) => {
             let kind = environment.catalog.read(|it| it.require_command(device, id).map(|it| it.kind));
-            let step =
-                environment.catalog.reply_step(kind.unwrap_or(CommandKind::ShortReply), payload, has_failed);
+            let step = MailboxStep::reply(kind.unwrap_or(CommandKind::ShortReply), payload, has_failed);
             let change = MailboxChange { device: device.clone(), id, at: clock::now(), step };
             environment
                 .catalog

@@ -17,7 +17,7 @@ use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::store::queues::destinations::SubscriberIndex;
 use crate::store::queues::{QueueAllowance, QueueDirectory};
-use crate::store::{CatalogHandle, Feature, LeaseState};
+use crate::store::{CatalogHandle, LeaseState};
 
 pub(super) struct NodeDirectory {
     pub(super) own_node: OwnNode,
@@ -44,10 +44,6 @@ impl QueueDirectory for NodeDirectory {
 
     fn new_output_term(&self) -> Option<u64> {
         Some(new_term(self.now(), rand::random()))
-    }
-
-    fn supports_output_sharing(&self) -> bool {
-        self.catalog.supports(Feature::OUTPUT_SHARING)
     }
 
     fn view(&self) -> Catalog {

@@ -2,9 +2,7 @@
 //!
 //! A *remainder* is what the node has read from a client that has left, but not handled yet. Until it is proposed,
 //! other connections wait before they store to one of its topics. A remainder itself waits only for earlier ones.
-//! A connection that is taken over or stopped cannot wait, so its message supersedes the remainder's older ones.
-//!
-//! Waiting keeps the older messages, which the catalog would skip from format 11 on.
+//! A connection that is taken over or stopped cannot wait. The catalog then skips the remainder's older messages.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -35,18 +33,6 @@ struct RemainderTable {
     /// The hash of each topic, with the number of a remainder that has it.
     topics: BTreeSet<(u64, u64)>,
     waiting: HashMap<u64, Vec<Resume>>,
-    /// For each remainder, the hashes of the topics that already have a newer message.
-    superseded: HashMap<u64, HashSet<u64>>,
-}
-
-/// When a message may be stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StoreTurn {
-    Now,
-    /// After an earlier remainder.
-    Later,
-    /// The message belongs to a remainder, and a newer one for its topic has been stored.
-    Superseded,
 }
 
 /// Drop this when the remainder is proposed or discarded.
@@ -88,35 +74,26 @@ impl Remainders {
         Remainder { remainders: Arc::clone(self), number, topics }
     }
 
-    /// `own` is the remainder that the message belongs to, if any. A message that can wait has a `resumer`, whose
-    /// callback is called on any thread when [`StoreTurn::Later`] has come.
-    pub fn take_turn(
+    /// Whether a message must wait for an earlier remainder. If so, the callback from `resumer` is called on any thread
+    /// when that remainder has ended. `own` is the remainder that the message belongs to, if any.
+    pub fn must_wait(
         &self,
         publisher: &Principal,
         topic: &str,
         own: Option<&Remainder>,
-        resumer: Option<impl FnOnce() -> Resume>,
-    ) -> StoreTurn {
+        resumer: impl FnOnce() -> Resume,
+    ) -> bool {
         if !self.has_any.load(Ordering::Acquire) {
-            return StoreTurn::Now;
+            return false;
         }
-        let (topic, own_number) = (self.hash_topic(publisher, topic), own.map_or(u64::MAX, |own| own.number));
-        let RemainderTable { topics, waiting, superseded, .. } = &mut *self.table.lock();
-        if superseded.get(&own_number).is_some_and(|topics| topics.contains(&topic)) {
-            return StoreTurn::Superseded;
-        }
-        let mut earlier = [topic, self.hash_all_topics(publisher)]
+        let own_number = own.map_or(u64::MAX, |own| own.number);
+        let RemainderTable { topics, waiting, .. } = &mut *self.table.lock();
+        let earlier = [self.hash_topic(publisher, topic), self.hash_all_topics(publisher)]
             .into_iter()
-            .flat_map(|hash| topics.range((hash, 0)..(hash, own_number)).rev().map(|(_, number)| *number));
-        let Some(resumer) = resumer else {
-            for number in earlier {
-                superseded.entry(number).or_default().insert(topic);
-            }
-            return StoreTurn::Now;
-        };
-        let Some(number) = earlier.next() else { return StoreTurn::Now };
-        waiting.entry(number).or_default().push(resumer());
-        StoreTurn::Later
+            .find_map(|hash| topics.range((hash, 0)..(hash, own_number)).next_back());
+        let Some((_, number)) = earlier else { return false };
+        waiting.entry(*number).or_default().push(resumer());
+        true
     }
 }
 
@@ -127,7 +104,6 @@ impl Drop for Remainder {
             table.topics.remove(&(*topic, self.number));
         }
         self.remainders.has_any.store(!table.topics.is_empty(), Ordering::Release);
-        table.superseded.remove(&self.number);
         let waiting = table.waiting.remove(&self.number);
         drop(table);
         waiting.into_iter().flatten().for_each(|resume| resume());

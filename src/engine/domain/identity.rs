@@ -206,11 +206,6 @@ pub struct SingleSignOn {
 }
 
 impl SingleSignOn {
-    /// Whether a mapping gives exactly this role, globally or in some folder.
-    pub fn gives_role(&self, role: Role) -> bool {
-        self.roles.iter().any(|it| it.role == Some(role) || it.grants.iter().any(|grant| grant.role == role))
-    }
-
     /// The names of the claims that decide roles.
     pub fn role_claims(&self) -> BTreeSet<&str> {
         self.roles.iter().flat_map(|mapping| mapping.require.keys()).map(SmolStr::as_str).collect()

@@ -157,11 +157,6 @@ impl CatalogLimits {
         self.outputs_per_space_max.unwrap_or(if is_raised { OUTPUTS_DEFAULT } else { OUTPUTS_OLD_DEFAULT })
     }
 
-    /// Whether a quota has a value that format 10 cannot tell from its default, and that the switch would raise.
-    pub fn states_old_default(&self) -> bool {
-        self.clone().in_format(false) != *self
-    }
-
     /// These limits as the catalog stores them. Before the defaults are raised, it stores them as release 0.10.0 does.
     pub(super) fn in_format(mut self, is_raised: bool) -> Self {
         self.retained_topics_per_device_max.take_if(|max| !is_raised && *max == RETAINED_TOPICS_OLD_DEFAULT);
@@ -216,10 +211,6 @@ mod tests {
         let quota = |max, is_raised| stating(max).in_format(is_raised).outputs_of_space_max(is_raised);
         assert_eq!([quota(None, false), quota(None, true), quota(Some(16), true)], [16, 64, 16]);
         assert_eq!(stating(Some(16)).in_format(false), stating(None));
-        assert_eq!(
-            [None, Some(16), Some(64)].map(|max| stating(max).states_old_default()),
-            [false, true, false]
-        );
     }
 
     /// Regression: a node reset the quotas that only other nodes had set.

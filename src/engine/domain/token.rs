@@ -189,11 +189,6 @@ impl ApiToken {
         self.role.iter().chain(self.sso.iter().flat_map(|sso| &sso.additional_roles)).copied()
     }
 
-    /// Whether the token has exactly this role, globally or in some folder.
-    pub fn has_role(&self, role: Role) -> bool {
-        self.global_roles().chain(self.grants.iter().map(|grant| grant.role)).any(|it| it == role)
-    }
-
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }

@@ -229,20 +229,16 @@ impl CatalogHandle {
             Change::UpdateRegistry(input) => input.attributes.sessions.private_monitoring == Some(true),
             _ => false,
         };
-        let mut mutation = Mutation {
+        let mutation = Mutation {
             at: clock::now(),
             operation_id: OperationId::new(fresh_id()),
             subject: context.subject,
             idempotency_key: context.idempotency_key,
             change,
         };
-        let deferred_settings = self.take_unwritable_settings(&mut mutation.change);
         let begun = clock::monotonic();
         let outcome = self.propose_user_change(&Command::Mutate(mutation)).await?;
         let Outcome::Operation(operation) = outcome else { return Err(unexpected(&outcome)) };
-        if let Some(settings) = deferred_settings {
-            Box::pin(self.store_initial_settings(&operation, settings)).await?;
-        }
         if may_change_permissions {
             self.until_permissions_in_effect(begun.elapsed()).await;
         }

@@ -7,10 +7,9 @@ use rookery_cluster::Urgency;
 
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
-use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome};
-use crate::domain::device_command::{CommandId, CommandKind, CommandReply, MailboxCommand};
+use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::token::ApiToken;
 
@@ -52,15 +51,6 @@ impl CatalogHandle {
         }
         let finished = tokio::time::timeout(at_most.saturating_sub(begun.elapsed()), ended).await;
         Ok(finished.ok().flatten().or_else(find).unwrap_or(accepted))
-    }
-
-    /// The report of a device's reply, truncated to what a command of this kind keeps.
-    pub fn reply_step(&self, kind: CommandKind, payload: &[u8], has_failed: bool) -> MailboxStep {
-        let mut reply = CommandReply::new(payload, kind.reply_bytes_max());
-        if !self.supports(Feature::CALLS) {
-            reply.original_bytes = 0;
-        }
-        MailboxStep::Replied(reply, has_failed)
     }
 
     /// Proposes a change to a device command, without waiting. See [`Self::set_permanent_async`] for

@@ -105,17 +105,8 @@ impl ConfiguredLimits {
                 tried.send_replace(true);
                 result
             };
-            if let Err(error) =
-                until_stored(lease.clone(), "the configured limits of the catalog", attempt).await
-            {
+            if let Err(error) = until_stored(lease, "the configured limits of the catalog", attempt).await {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot apply the configured catalog limits");
-            }
-            // The switch raises such a value to the new default, so write it again afterwards.
-            if limits.states_old_default() {
-                while catalog.until_supported(super::Feature::STATED_OLD_QUOTAS).await.is_err() {}
-                if let Err(error) = until_stored(lease, "the quotas with a new default", attempt).await {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot apply the quotas with a new default");
-                }
             }
         }));
         if is_soon {

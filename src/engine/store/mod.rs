@@ -15,7 +15,7 @@
 //! * Time: [`pauses`] keeps downtime and clock steps from expiring sessions and messages.
 //! * Devices' [`activity`] is stored in batches, and [`silence`] marks the devices that have stopped reporting.
 //! * Startup: [`duty`] retries startup changes such as [`limits`], and [`certificates`] and [`strictness`] are one-time
-//!   migrations. [`initial_settings`] completes a new registry during an upgrade.
+//!   migrations.
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
 //!   [`isolation`] limits the effects of a stopped partition, and [`verification`] compares replicas on request.
 //! * The leader's work: [`leading`] proposes timer ticks and the [`planner`]'s placement changes. These include the
@@ -45,7 +45,6 @@ mod fleet;
 pub mod foreign_cluster;
 mod formats;
 mod hashing;
-mod initial_settings;
 pub mod isolation;
 mod leading;
 mod limits;
@@ -98,7 +97,7 @@ pub const STORAGE_DIRECTORY: &str = "raft";
 /// The data formats in which this release serves: the previous release's newest, which is the *floor*, and its own. It
 /// opens all older formats too, and switches before it serves. Each release raises both numbers. See
 /// docs/operations/upgrade.md.
-pub const FORMATS: Formats = Formats::new(features::FORMAT_11 - 1, features::FORMAT_11);
+pub const FORMATS: Formats = Formats::new(features::FORMAT_11, features::FORMAT_12);
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! A one-time migration that makes the CAs of older releases strict, unless that would stop devices from renewing their
 //! certificates.
 //!
-//! Once the cluster writes format 11, the leader decides for each CA that has no value for `strict`. The decision is
+//! The leader decides for each CA that has no value for `strict`. The decision is
 //! stored as that value, so no CA is checked twice, and a value that an operator states meanwhile wins. An older backup
 //! has CAs without a value, so a cluster restored from it is migrated too.
 
@@ -17,7 +17,6 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
-use super::features::Feature;
 use crate::clock;
 use crate::domain::authority::{Authority, EXPIRY_WARNING_S};
 use crate::domain::catalog::{Catalog, Command, Gate, Owner, PageRequest};
@@ -51,10 +50,7 @@ pub(super) fn start_deciding(catalog: &CatalogHandle, status: watch::Receiver<No
         while !catalog.read(is_complete) {
             ticks.tick().await;
             let leads = status.borrow().is_leader();
-            if leads
-                && catalog.supports(Feature::STRICTNESS_DECISIONS)
-                && let Err(error) = decide_all(&catalog).await
-            {
+            if leads && let Err(error) = decide_all(&catalog).await {
                 tracing::debug!(target: LOG_TARGET, %error, "not all CAs are upgraded yet");
             }
         }

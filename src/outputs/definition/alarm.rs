@@ -67,7 +67,7 @@ impl AlarmKeys {
 }
 
 /// Whether a filter selects the event `alarm`, and no other lifecycle event.
-pub(crate) fn selects_only_alarms(filter: &str) -> bool {
+fn selects_only_alarms(filter: &str) -> bool {
     lifecycle_kinds(filter).eq([LifecycleKind::Alarm])
 }
 

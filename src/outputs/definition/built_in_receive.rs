@@ -27,9 +27,8 @@ fn built_in_filters(keys: &Json) -> impl Iterator<Item = &str> {
     filters.filter(|filter| without_dollar(split_shared(filter).1).is_some())
 }
 
-/// Marks requested settings if they receive built-in topics, and returns whether they do. `stored` is the previous
-/// revision, or null.
-pub(crate) fn mark(keys: &mut Json, stored: &Json, space: &SpaceId) -> bool {
+/// Marks requested settings if they receive built-in topics. `stored` is the previous revision, or null.
+pub(crate) fn mark(keys: &mut Json, stored: &Json, space: &SpaceId) {
     let is_literal = stored["mqtt"][MARK].is_null()
         && built_in_filters(keys).any(|filter| built_in_filters(stored).any(|it| it == filter));
     let is_marked =
@@ -37,7 +36,6 @@ pub(crate) fn mark(keys: &mut Json, stored: &Json, space: &SpaceId) -> bool {
     if is_marked {
         keys["mqtt"][MARK] = Json::Bool(true);
     }
-    is_marked
 }
 
 impl MqttKeys {
@@ -133,6 +131,7 @@ mod tests {
 
         let rewritten = revised(&["$devices/+/commands/#"], &settings(&["devices/+/commands/#"]));
         assert_eq!(read(&rewritten).remote_filters(), ["site/devices/+/commands/#"]);
-        assert!(!mark(&mut old, &Json::Null, &SpaceId::Broker(BrokerId::new("b"))));
+        mark(&mut old, &Json::Null, &SpaceId::Broker(BrokerId::new("b")));
+        assert!(old["mqtt"][MARK].is_null());
     }
 }

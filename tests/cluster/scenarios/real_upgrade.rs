@@ -27,7 +27,11 @@ use crate::{
 };
 
 fn previous_release() -> Release {
-    Release { program: program("ROOKERY_TEST_PREVIOUS_RELEASE"), oldest: 1, newest: NEWEST_FORMAT - 1 }
+    Release {
+        program: program("ROOKERY_TEST_PREVIOUS_RELEASE"),
+        oldest: NEWEST_FORMAT - 2,
+        newest: NEWEST_FORMAT - 1,
+    }
 }
 
 #[test]

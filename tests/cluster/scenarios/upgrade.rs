@@ -14,7 +14,7 @@ use super::{backlog::Backlog, on_nodes_of, random::expect_no_violation};
 use crate::{binary, workload::Workload};
 
 /// The newest format that the server under test writes.
-pub(super) const NEWEST_FORMAT: u64 = 11;
+pub(super) const NEWEST_FORMAT: u64 = 12;
 
 pub(super) const HOLD_FORMAT: &str = "ROOKERY_CLUSTER__HOLD_FORMAT";
 

@@ -14,7 +14,7 @@ from cases.matrix import restore
 def written_by_the_previous_release(stage):
     """The node is upgraded, rolled back and upgraded again."""
     previous = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    node = Node(stage, arguments=["--config", stage.file("node.toml", "[cluster]\nhold_format = 10\n")])
+    node = Node(stage, arguments=["--config", stage.file("node.toml", "[cluster]\nhold_format = 11\n")])
 
     def restart(program):
         node.stop()

@@ -337,12 +337,12 @@ def no_change_in_an_older_format(stage):
     """An old server would ignore the type, and create a device."""
     current = stage.program
     stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    fleet = Fleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "9"}).up())
+    fleet = Fleet(stage, Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "10"}).up())
     node, before = fleet.node, fleet.names()
     stage.program = current
     create = ("device", "create", "app", "--registry-name", "plant", "--type", "user")
     for change in (create, ("apply", "-f", fleet.fleet())):
-        assert "need data format 10" in node.run(*change, code=1)
+        assert "need data format 11" in node.run(*change, code=1)
     same(fleet.names(), before)
     for exempt in (("device", "list"), ("node", "snapshot"), ("backup", "create", "old.backup")):
         node.run(*exempt)

@@ -3,6 +3,7 @@
 import json
 import os
 
+from format_10 import node_of_format_10, upgrade
 from nodes import Node
 from peers import connected
 from raw_client import RawClient
@@ -137,14 +138,12 @@ def lower_limits_need_discard(stage):
 
 
 def old_defaults_become_auto(stage):
-    node = Node(stage, settings={"ROOKERY_CLUSTER__HOLD_FORMAT": "10"}).up()
+    current, node = stage.program, node_of_format_10(stage)
     registry = {"name": "plant", "device_queue": {"messages": 5, "bytes": "16MiB", "age": "7d"}}
     path = stage.file("plant.json", json.dumps({"registries": [registry]}))
     node.run("apply", "-f", path)
     node.run("apply", "-f", path, "--dry-run")
-    node.stop()
-    del node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"]
-    same(node.up().json("registry", "get", "plant")["device_queue"], {"messages": 5})
+    same(upgrade(node, current).json("registry", "get", "plant")["device_queue"], {"messages": 5})
     until(lambda: node.attempt("apply", "-f", path, "--dry-run").returncode == 3, "format 11 tells the limits apart")
     node.run("apply", "-f", path)
     node.stop()

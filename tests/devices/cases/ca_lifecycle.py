@@ -13,6 +13,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from fleet_calls import AUTHORITIES, Fleet
+from format_10 import node_of_format_10, upgrade
 from nodes import Node, cluster
 from plant import REGISTRY
 from real_cas import issued
@@ -27,7 +28,6 @@ CA_REVOKED = "refused-authority-revoked"
 DELTA = [(x509.DeltaCRLIndicator(1), True)]
 DELTA_URL = x509.UniformResourceIdentifier("urn:example:delta")
 POINTS_TO_DELTA = [(x509.FreshestCRL([x509.DistributionPoint([DELTA_URL], None, None, None)]), False)]
-FORMAT_10 = {"ROOKERY_CLUSTER__HOLD_FORMAT": "10"}
 HOUR = 1 / 24
 PEM = serialization.Encoding.PEM
 
@@ -181,7 +181,7 @@ def a_change_of_keys(stage):
 
 def namesakes_from_format_10(stage):
     """Format 10 has no place for a decision, a lock-out or a delta list, but a revoked CA provisions nothing."""
-    node = Node(stage, settings=FORMAT_10).up()
+    current, node = stage.program, node_of_format_10(stage)
     (fleet, old), new = factory(stage, node), authority(stage)
     line, stolen = old.issue("Line", is_ca=True), old.issue("stolen")
     assert "--unrelated" in add(fleet, "next", new)
@@ -199,9 +199,7 @@ def namesakes_from_format_10(stage):
     same(having(fleet, "revocations")["next"]["revokedCount"], 1)
     assert "CAs with the same subject" in node.attempt("status", "--warnings").stdout
 
-    node.stop()
-    node.environment.pop("ROOKERY_CLUSTER__HOLD_FORMAT")
-    node.up()
+    upgrade(node, current)
     client = fleet.connect(stolen, version=5)
     assert "1 device" in run(fleet, "link", "next", "--continues", "factory", "--dry-run")
     assert is_connected(client)

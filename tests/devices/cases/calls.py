@@ -27,7 +27,6 @@ from stage import PATIENCE_S, same, until
 
 CALL, KIB = "devices/d1/commands:call", 1024
 FILTER, REPLIES = "$me/device/commands/#", "$me/device/events/replies"
-HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 
 
 def outcome_of(code, text):
@@ -152,19 +151,6 @@ def long_replies_retries_and_operators(stage):
         device.message(b"deleted")
         fleet.delete("d1")
         same(deleted.result(), "NO_REPLY")
-
-
-def beside_the_previous_release(stage):
-    fleet = Fleet(stage, Node(stage, settings={HOLD_FORMAT: "10"}).up())
-    answering(fleet.listener())
-    code, text = fleet.api.attempt("POST", CALL, {})
-    assert code == FAILED_PRECONDITION and "format 11" in text and "NOT_SENT" not in text, text
-    assert "format 11" in fleet.node.run("token", "create", "support", "--role", "operator", code=1)
-    same(len(fleet.command(fleet.send(b"5000", expectReply=True), waitS=25)["reply"]), 4 * KIB)
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
-    fleet.node.run("token", "create", "support", "--role", "operator", "--grant", "fleet=operator")
-    assert "support" in fleet.previous_cli("token", "list")
 
 
 def a_retry_on_another_node_gets_the_reply(stage):

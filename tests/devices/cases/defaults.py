@@ -5,6 +5,7 @@ import os
 
 from certificates import Certificate, authority
 from fleet_calls import Fleet
+from format_10 import node_of_format_10, upgrade
 from nodes import Node, cluster, until_serving, until_whole
 from plant import OUTPUTS, REGISTRY
 from receiver import Receiver
@@ -14,7 +15,6 @@ from stage import same, until
 from cases.certificate_checks import FOR_SERVERS
 from cases.onboarding import check_refused
 
-HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
 REJECT, DISCONNECT = "reject_expired_certificates", "disconnect_expired_certificates"
 PRIVATE, STRICT = "private_monitoring", "strict_topics"
 API_NAMES = {
@@ -110,10 +110,6 @@ def new_omitted_stated_and_exported(stage):
     check_table(stage, Node(stage).up())
 
 
-def the_same_while_format_10_is_held(stage):
-    check_table(stage, Node(stage, settings={HOLD_FORMAT: "10"}).up())
-
-
 def rules_are_checked_with_the_resulting_setting(stage):
     node, rules = Node(stage).up(), [{"publish": ["devices/{id}/events"]}]
     apply(node, {"id": "new", "rules": rules}, {"id": "open", STRICT: False})
@@ -188,12 +184,11 @@ class OldFleet(Fleet):
 
 
 def stored_in_format_10(stage):
-    fleet = OldFleet(stage, Node(stage, settings={HOLD_FORMAT: "10"}).up())
+    current, fleet = stage.program, OldFleet(stage, node_of_format_10(stage))
     old, new = stage.folder / "old.backup", stage.folder / "new.backup"
     fleet.node.run("backup", "create", old)
     assert fleet.sees_neighbour()
-    del fleet.node.environment[HOLD_FORMAT]
-    fleet.restart()
+    upgrade(fleet.node, current)
     fleet.check_upgraded()
 
     # What the operator states after the switch outlasts a restart and a restore.
@@ -205,70 +200,6 @@ def stored_in_format_10(stage):
     assert "nothing changes" in fleet.node.run("apply", "-f", fleet.fleet())
 
     fleet.restore_from(old, "from-old")
-    fleet.check_upgraded()
-
-
-def rolling_upgrade_from_the_previous_release(stage):
-    current, previous = stage.program, os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    stage.program = previous
-    nodes = cluster(stage, long_lease=True)
-    fleet, backup = OldFleet(stage, nodes[0]), stage.folder / "old.backup"
-    fleet.node.run("backup", "create", backup)
-    stage.program = current
-
-    def replace(node, program, held):
-        """A device with an expired certificate stays connected to another node meanwhile."""
-        others = [it for it in nodes if it is not node]
-        bystander = fleet.connect(fleet.lapsed, others[0])
-        node.process.terminate()
-        node.process.wait()
-        until_serving(others)
-        node.command[node.command.index("serve") - 1] = program
-        node.environment.pop(HOLD_FORMAT, None)
-        node.environment |= {HOLD_FORMAT: "10"} if held else {}
-        node.up()
-        until_whole(nodes)
-        assert bystander.try_publish()
-
-    def create_through(node, name):
-        node.run("registry", "create", name, "--id", name)
-        apply(node, {"id": f"{name}-file", "authorities": [entry("new", authority(stage, name))]})
-
-    def check_held(*created):
-        for node in nodes:
-            same(settings(node, REGISTRY), OFF)
-            for name in created:
-                same([settings(node, it) for it in (name, f"{name}-file")], [ON, ON])
-                same(strictness(node, f"{name}-file"), {"new": True})
-        assert fleet.sees_neighbour()
-        fleet.check_devices()
-
-    replace(nodes[1], current, held=True)
-    create_through(nodes[1], "mixed")
-    check_held("mixed")
-    for node in (nodes[0], nodes[2]):
-        replace(node, current, held=True)
-    create_through(nodes[0], "held")
-    replace(nodes[0], previous, held=False)
-    check_held("mixed", "held")
-
-    for node in nodes[:2]:
-        replace(node, current, held=False)
-    watcher = fleet.connect("d1").subscribe("$monitoring/+/json")
-    backend = fleet.connect(REGISTRY).subscribe("$monitoring/d4/json")
-    replace(nodes[2], current, held=False)
-    fleet.check_upgraded()
-    # The subscription that was open during the switch gets nothing about another device.
-    watcher.received.clear()
-    backend.received.clear()
-    fleet.connect("d4")
-    until(backend.heard, "the backend hears of the device")
-    assert watcher.try_publish()
-    same({topic for topic, _ in watcher.heard()} - {"$monitoring/d1/json"}, set())
-
-    for node in nodes:
-        node.stop()
-    fleet.restore_from(backup, "restored")
     fleet.check_upgraded()
 
 

@@ -152,25 +152,3 @@ def other_credentials(stage: Stage) -> None:
         service.response = 200, ALLOW | {"labels": labels}
         meters.append(fleet.connect(EXTERNAL, "meter"))
     same([writable_sites(meter) for meter in meters], [["riga"], [], ["oslo"]])
-
-
-def a_session_of_format_4_gets_its_claims(stage: Stage) -> None:
-    """Format 4 stored no claims with a session, and used the device's labels."""
-    hold, current = "ROOKERY_CLUSTER__HOLD_FORMAT", stage.program
-    stage.program = previous = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    node = Node(stage, settings={hold: "4"}).up()
-    app = App(stage, node=node)
-    phone = app.connect("oslo", session="phone")
-    app.connect("riga")
-    assert phone.try_subscribe("#")
-    phone.leave()
-    app.broadcast()
-
-    node.stop()
-    del node.environment[hold]
-    stage.program = node.command[node.command.index(previous)] = current
-    node.up()
-    phone = app.connect("riga", session="phone")
-    phone.message(b"riga")
-    app.connect("oslo")
-    same(writable_sites(phone), ["riga"])

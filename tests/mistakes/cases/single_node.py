@@ -40,7 +40,7 @@ def held_format(stage):
     for step in ("registry", "create", "plant"), ("node", "snapshot"):
         node.up().run(*step)
         node.shut_down()
-        node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"] = "10"
+        node.environment["ROOKERY_CLUSTER__HOLD_FORMAT"] = "11"
         node.start()
         assert until(node.process.poll, "the node refuses to start") > 0
         error = node.log.read_text().splitlines()[-1]

@@ -186,38 +186,3 @@ def children_and_stored_states(stage):
     until(lambda: site.status("echo").get("skipped"), "the next lifecycle event is processed")
     site.until_status("echo", waiting=0)
     same([(it["name"], it["device_name"]) for it in site.node.json("alarm", "list")], [("lit", "lamp")])
-
-
-def beside_the_previous_release(stage):
-    node = Node(stage, settings={HOLD_FORMAT: "10"}).up()
-    site, current = Site(stage, node), stage.program
-    events = {"topics": ["$lifecycle/+/alarm"], "republish": {"topic": "'copy'"}}
-    rollout = {"name": "mute", "spec": {"where": '"hot" in alarms', "config": {"on": False}}}
-    for call in (
-        ("PUT", f"{OUTPUTS}/hot", rule("hot")),
-        ("PUT", f"{OUTPUTS}/events", events),
-        ("GET", "/rookery/v1/devices?where=size(alarms)%3E0"),
-        ("GET", "/rookery/v1/devices?countBy=alarms"),
-        ("POST", f"/rookery/v1/registries/{REGISTRY}/rollouts", rollout),
-    ):
-        answer = node.rest(*call)[1]
-        assert answer.get("code") == 9 and "format 11" in answer["message"], (call, answer)
-    assert "format 11" in node.run("apply", "-f", site.fleet(hot=rule("hot")), code=1)
-    same(node.json("alarm", "list"), [])
-    node.stop()
-    del node.environment[HOLD_FORMAT]
-    until_newest_format(node.up())
-    site.set_rules(hot=rule("hot", {"clear": "false"}))
-    site.evaluate("d1", "hot", ON)
-    stored = node.json("export")
-
-    # The previous CLI cannot write the target, so its export must fail to apply, instead of changing the rule.
-    stage.program = os.environ["ROOKERY_TEST_PREVIOUS_RELEASE"]
-    exported = stage.file("export.yaml", node.run("export"))
-    assert "hot" in node.run("output", "list") and "Active alarm: hot" in node.run("device", "why", "pump-1")
-    assert "alarm" in node.run("apply", "-f", site.fleet(**site.rules), "--prune", code=1)
-    node.run("apply", "-f", site.fleet())
-    for program in stage.program, current:
-        stage.program = program
-        assert "target" in node.run("apply", "-f", exported, "--prune", code=1)
-    same((node.json("export"), site.states("hot")), (stored, {"d1": RAISED}))

@@ -10,7 +10,7 @@ from stage import until
 from traffic import Traffic
 
 HOLD_FORMAT = "ROOKERY_CLUSTER__HOLD_FORMAT"
-NEWEST_FORMAT = 11
+NEWEST_FORMAT = 12
 
 
 def until_newest_format(node):

@@ -20,7 +20,6 @@ use rookery_engine::domain::catalog::{
 };
 use rookery_engine::domain::id::{FolderId, OperationId};
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::Feature;
 use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_identity::settings::plan::WantedIdentity;
 use rookery_proto::google::rpc;
@@ -36,8 +35,8 @@ use super::defaults;
 use super::failure::{aborts_call, field_of, may_succeed_on_retry, rejection_of};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
-use super::prune::{self, ListedItems};
-use super::queue_limits::{self, DiscardCheck};
+use super::prune::ListedItems;
+use super::queue_limits::DiscardCheck;
 use super::request::read;
 use super::revocations::PendingRevocations;
 use super::screening::{ObjectOptions, RevivalPolicy, Screening};
@@ -150,8 +149,7 @@ impl ApplyContext {
         let removed = command.as_mut().map(|it| self.machine.read(|catalog| superseded::remove(it, catalog)));
         let superseded_certificates = removed.unwrap_or_default();
         let outcome = match command {
-            Ok(mut command) => {
-                queue_limits::fit_to_format(&mut command, &self.catalog);
+            Ok(command) => {
                 self.screen_and_put(command.clone(), &options).await.map_err(|it| (Some(command), it))
             }
             Err(violation) => Err((None, violation.into())),
@@ -174,9 +172,6 @@ impl ApplyContext {
         }
         if screening.skips_object {
             return Ok(AppliedPut { command, result: None, screening, loaded: Vec::new() });
-        }
-        if put.credentials.kept_kind.is_some() && !self.catalog.supports(Feature::PARTIAL_PRUNING) {
-            self.machine.read(|catalog| prune::avoid_kept_kind(put, catalog))?;
         }
         let is_global_admin = self.author.token.allows(ApiAction::Administer);
         let loaded = match &options.revocations {

@@ -1,6 +1,4 @@
 //! Resolves the keys that a registry's entry omits: what is new gets the defaults, and what is stored keeps its values.
-//!
-//! The defaults become part of the command, because the catalog adds them only from format 11 on.
 
 use rookery_engine::domain::catalog::{Catalog, Command, Put, PutEntity};
 use rookery_engine::domain::rule::check_rules;

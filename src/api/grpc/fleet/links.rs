@@ -9,7 +9,7 @@ use rookery_engine::domain::catalog::{
     Ancestry, Catalog, Command, CrlUpload, Difference, Put, PutChange, PutEntity, PutResult, RevocationTable,
 };
 use rookery_engine::domain::id::RegistryId;
-use rookery_engine::store::{CatalogHandle, Feature};
+use rookery_engine::store::CatalogHandle;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::target::PutTarget;
@@ -64,9 +64,7 @@ impl ListedLinks {
             commands.extend(plan.changes.into_iter().map(Command::ChangeRevocations));
             table = plan.after;
         }
-        if cluster.supports(Feature::CA_LINKS) {
-            check_additions(&table, &wanted.list, view.authorities_of(&registry))?;
-        }
+        check_additions(&table, &wanted.list, view.authorities_of(&registry))?;
         for command in &commands {
             cluster.until_writable(command).await?;
         }

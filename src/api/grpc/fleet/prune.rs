@@ -4,10 +4,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use rookery_engine::domain::catalog::{
-    Catalog, Device, Owner, PageRequest, PrunableKind, Put, PutEntity, Rejection,
-};
-use rookery_engine::domain::id::{BrokerId, DeviceId, RegistryId};
+use rookery_engine::domain::catalog::{Catalog, Device, PageRequest, PrunableKind, Put, PutEntity};
+use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1 as pb;
 use smol_str::SmolStr;
@@ -76,23 +74,4 @@ pub(super) fn limit_credentials(put: &mut Put, scope: Option<pb::PruneScope>, om
         (false, true) => credentials.kept_kind = Some(PrunableKind::Certificates),
         (false, false) => credentials.is_all = false,
     }
-}
-
-/// Rewrites a put for a cluster that cannot keep one kind of credential yet, if that has the same effect.
-pub(super) fn avoid_kept_kind(put: &mut Put, catalog: &Catalog) -> Result<(), Rejection> {
-    let Some(kind) = put.credentials.kept_kind else { return Ok(()) };
-    let planned = catalog.plan_put(put)?.into_result();
-    let owner = match put.entity {
-        PutEntity::Registry { .. } => Owner::Registry(RegistryId::new(planned.id.as_str())),
-        PutEntity::Device { .. } => Owner::Device(DeviceId::new(planned.id.as_str())),
-        PutEntity::Broker { .. } => Owner::Broker(BrokerId::new(planned.id.as_str())),
-    };
-    let has_none = match kind {
-        PrunableKind::Certificates => catalog.certificates_of(&owner).unwrap_or_default().is_empty(),
-        PrunableKind::Passwords => catalog.passwords_of(&owner).unwrap_or_default().is_empty(),
-    };
-    if has_none || planned.removals() == 0 {
-        (put.credentials.is_all, put.credentials.kept_kind) = (planned.removals() > 0, None);
-    }
-    Ok(())
 }

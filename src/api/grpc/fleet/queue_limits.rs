@@ -2,21 +2,11 @@
 
 use rookery_engine::domain::catalog::{Catalog, Command, SpaceSettingsPatch};
 use rookery_engine::store::queues::Queues;
-use rookery_engine::store::{CatalogHandle, Feature};
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::target::PutTarget;
 use crate::api::discarding;
 use crate::api::error::ApiError;
-
-/// Leaves out of a command what the cluster's format cannot store.
-pub(super) fn fit_to_format(command: &mut Command, catalog: &CatalogHandle) {
-    if let Command::Put(put) = command
-        && !catalog.supports(Feature::AUTO_QUEUES)
-    {
-        put.attributes.sessions.fit_queues_to_format_10();
-    }
-}
 
 /// Rejects an object that would delete queued messages. Has no queues if the caller allows that.
 #[derive(Clone)]

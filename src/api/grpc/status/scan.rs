@@ -85,7 +85,6 @@ impl<'a> Scan<'a> {
         };
         let (condition, counted) =
             (compile("where", &request.r#where)?, compile("count_by", &request.count_by)?);
-        condition.iter().chain(&counted).try_for_each(|it| device_variables::check_format(it, catalog))?;
         Ok(Self {
             catalog,
             condition,

@@ -4,13 +4,10 @@ use std::path::Path as FilePath;
 
 use rookery_engine::domain::labels::Labels;
 use rookery_proto::rookery::fleet::v1 as pb;
-use rookery_proto::rookery::fleet::v1::fleet_object::Object as Message;
-use rookery_proto::rookery::outputs::v1::output::Target;
 
+use super::FleetFile;
 use super::keys::KeyReader;
-use super::{FleetFile, Object};
 use crate::resource_keys;
-use crate::session_settings::GivenSessionSettings;
 use crate::source::{ImportSource, SourcePart};
 use crate::tree::location::Path;
 use crate::tree::node::Fields;
@@ -37,41 +34,6 @@ pub(super) fn of_imported_device(source: &ImportSource) -> pb::PruneScope {
         certificates: source.has_all(SourcePart::Certificates),
         passwords: source.has_all(SourcePart::Passwords),
         ..OF_DEVICE
-    }
-}
-
-impl Object {
-    /// Whether the object states a queue limit of `auto`.
-    pub fn has_auto_limit(&self) -> bool {
-        let (device_queue, backend_queue) = match self.message.other() {
-            Some(Message::Registry(it)) => (it.device_queue, it.backend_queue),
-            Some(Message::Broker(it)) => (it.device_queue, it.backend_queue),
-            _ => return false,
-        };
-        GivenSessionSettings { expiry_s: None, device_queue, backend_queue }.has_auto()
-    }
-
-    /// Whether the object is an output with the target `alarm`.
-    pub fn is_alarm_rule(&self) -> bool {
-        matches!(self.message.other(), Some(Message::Output(it)) if matches!(it.target, Some(Target::Alarm(_))))
-    }
-
-    /// Whether the object sets `sessions_per_device`.
-    pub fn has_session_quota(&self) -> bool {
-        matches!(self.message.other(), Some(Message::Registry(it)) if it.sessions_per_device() > 0)
-    }
-
-    /// Whether a CA of the object has `continues` or `unrelated`.
-    pub fn has_authority_link(&self) -> bool {
-        let Some(Message::Registry(registry)) = self.message.other() else { return false };
-        let mut entries = registry.authorities.iter().flat_map(|it| &it.authorities);
-        entries.any(|it| it.unrelated || !it.continues.is_empty())
-    }
-
-    /// Whether the object keeps labels, or is restored by name.
-    pub fn has_exceptions(&self) -> bool {
-        let Some(Message::Registry(registry)) = self.message.other() else { return self.restores_revoked };
-        self.restores_revoked || registry.kept_labels.as_ref().is_some_and(|it| !it.keys.is_empty())
     }
 }
 

@@ -3,11 +3,9 @@
 
 use super::session::LiveSession;
 use super::{ConnectionActor, Phase};
-use crate::actors::environment::Environment;
 use crate::clock;
 use crate::domain::catalog::{Catalog, Delay, Moment, YieldsTo};
 use crate::mqtt::qos::QoS;
-use crate::store::Feature;
 
 impl ConnectionActor {
     pub(super) fn present_moment(&self) -> Moment {
@@ -43,18 +41,13 @@ impl ConnectionActor {
 
 impl LiveSession {
     /// How the catalog must treat a stored message that is proposed now. `None` unless the message has waited.
-    pub(super) fn delay(
-        &self,
-        environment: &Environment,
-        qos: QoS,
-        has_left: impl FnOnce() -> bool,
-    ) -> Option<Delay> {
+    pub(super) fn delay(&self, qos: QoS, has_left: impl FnOnce() -> bool) -> Option<Delay> {
         let arrival = *self.arrival.as_deref()?;
         let yields_to = match qos {
             _ if has_left() || self.logged.is_forgotten() => YieldsTo::Any,
             QoS::AtMostOnce => YieldsTo::Acknowledged,
             QoS::AtLeastOnce | QoS::ExactlyOnce => YieldsTo::Nothing,
         };
-        environment.catalog.supports(Feature::DELAYED_MESSAGES).then_some(Delay { arrival, yields_to })
+        Some(Delay { arrival, yields_to })
     }
 }

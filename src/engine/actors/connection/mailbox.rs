@@ -17,12 +17,12 @@ use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::clock;
-use crate::domain::catalog::MailboxChange;
+use crate::domain::catalog::{MailboxChange, MailboxStep};
 use crate::domain::device_command::{CommandKind, MailboxUse, PAYLOAD_BYTES_MAX, SHORT_REPLY_BYTES_MAX};
 use crate::mqtt::packet::publish::PublishRef;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::reason::Reason;
-use crate::store::{Feature, Urgency};
+use crate::store::Urgency;
 
 impl LiveSession {
     /// Stores a publish as a command, or records it as a reply. `None` if the caller must publish the message normally.
@@ -63,7 +63,7 @@ impl LiveSession {
             false => None,
         };
         self.has_reported_reply = true;
-        let step = environment.catalog.reply_step(kind, packet.payload, has_failed);
+        let step = MailboxStep::reply(kind, packet.payload, has_failed);
         let change = MailboxChange { device: device.clone(), id, at: clock::now(), step };
         let urgency = if kind == CommandKind::Call { Urgency::Immediate } else { Urgency::Background };
         environment.catalog.change_mailbox_async(change, urgency, move |result| {
@@ -108,10 +108,10 @@ impl LiveSession {
         shard.answer_publish(slot, answer, 1, super::publish::storing_max(environment, packet));
         let version = version(shard, slot);
         let stored = self.when_stored(environment, (version, packet), route, pending);
-        let records_failure =
-            !version.has_properties() && environment.catalog.supports(Feature::FAILED_COMMANDS);
-        let failure =
-            change.over_quota().filter(|_| records_failure).map(|it| (environment.catalog.clone(), it));
+        let failure = change
+            .over_quota()
+            .filter(|_| !version.has_properties())
+            .map(|it| (environment.catalog.clone(), it));
         environment.catalog.change_mailbox_async(change, Urgency::Immediate, move |result| {
             drop(reservation);
             match (stored(result), failure) {

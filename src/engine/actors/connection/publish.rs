@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -15,7 +14,6 @@ use crate::actors::environment::Environment;
 use crate::actors::message::route::Route;
 use crate::actors::message::{COPIED_PAYLOAD_BYTES_MAX, OutgoingMessage, ReceivedPacket};
 use crate::actors::refusal::MessageRefusal;
-use crate::actors::remainders::StoreTurn;
 use crate::actors::routing::dispatcher::{OwnedMessage, is_conflict};
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
@@ -307,13 +305,8 @@ impl LiveSession {
         if route.topic.is_custom() && !self.logged.lets_store(shard, &environment.forwarding, slot) {
             return Flow::Later(PauseReason::EarlierMessages);
         }
-        match self.turn_among_remainders(environment, shard, slot, packet.topic) {
-            StoreTurn::Now => {}
-            StoreTurn::Later => return Flow::Later(PauseReason::Remainder),
-            StoreTurn::Superseded => {
-                environment.dispatcher.messages_superseded.fetch_add(1, Ordering::Relaxed);
-                return Flow::Continue;
-            }
+        if self.waits_for_remainder(environment, shard, slot, packet.topic) {
+            return Flow::Later(PauseReason::Remainder);
         }
         let spool = route
             .queued
@@ -360,13 +353,13 @@ impl LiveSession {
     }
 
     /// Orders a message after those of clients that have left. If it must wait, the connection is resumed later.
-    fn turn_among_remainders(
+    fn waits_for_remainder(
         &self,
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
         topic: &str,
-    ) -> StoreTurn {
+    ) -> bool {
         let link = shard.get(slot.into()).and_then(|outbox| outbox.link.as_ref());
         let ahead = link.map(|link| link.ahead.borrow());
         let own = ahead.as_ref().and_then(|ahead| ahead.as_ref()?.remainder.as_ref());
@@ -375,7 +368,7 @@ impl LiveSession {
             Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::Remainder)))
         };
         let may_wait = !self.logged.is_forgotten();
-        environment.remainders.take_turn(&self.identity.principal, topic, own, may_wait.then_some(resumer))
+        may_wait && environment.remainders.must_wait(&self.identity.principal, topic, own, resumer)
     }
 
     /// Proposes a stored message to the Raft log. The message is delivered when its entry is applied (U-T22).
@@ -389,7 +382,7 @@ impl LiveSession {
         reservation: StoreReservation,
     ) -> Flow {
         let message = OwnedMessage {
-            delay: self.delay(environment, packet.qos, || has_left(shard, slot)),
+            delay: self.delay(packet.qos, || has_left(shard, slot)),
             payload: Bytes::copy_from_slice(packet.payload),
             properties: packet.properties.to_vec().into(),
             qos: packet.qos,

@@ -7,7 +7,6 @@ use tokio::time::timeout;
 use crate::actors::forward::congestion::REPORT_INTERVAL;
 use crate::actors::routing::dispatcher::Dispatcher;
 use crate::actors::shard::Control;
-use crate::store::Feature;
 
 /// Runs for as long as the node does.
 pub async fn report_congestion(dispatcher: Arc<Dispatcher>) {
@@ -23,14 +22,11 @@ pub async fn report_congestion(dispatcher: Arc<Dispatcher>) {
         let tenants = forwarding.congestion.own_tenants();
         is_congested = !tenants.is_empty();
         shards.iter().for_each(|shard| shard.control(Control::LinkChanged));
-        // An older node would log the report as a malformed chunk.
-        if catalog.supports(Feature::CONGESTION_REPORTS) {
-            let congested = spaces.all().into_iter().filter(|space| tenants.contains(&space.tenant()));
-            let congested: Vec<_> = congested.map(|space| space.id.clone()).collect();
-            let nodes: Vec<u32> = catalog.read(|catalog| catalog.epochs().map(|(node, _)| node).collect());
-            for node in nodes.into_iter().filter(|node| Some(*node) != spaces.own_node()) {
-                forwarding.report_congestion(node.into(), &congested);
-            }
+        let congested = spaces.all().into_iter().filter(|space| tenants.contains(&space.tenant()));
+        let congested: Vec<_> = congested.map(|space| space.id.clone()).collect();
+        let nodes: Vec<u32> = catalog.read(|catalog| catalog.epochs().map(|(node, _)| node).collect());
+        for node in nodes.into_iter().filter(|node| Some(*node) != spaces.own_node()) {
+            forwarding.report_congestion(node.into(), &congested);
         }
     }
 }

@@ -68,6 +68,8 @@ pub enum Record {
     Format10,
     /// Commands are applied by the rules of format 11.
     Format11,
+    /// Commands are applied by the rules of format 12.
+    Format12,
     /// The quotas of a folder.
     Quotas(FolderId, FolderQuotas),
     Registry(Arc<Registry>),
@@ -245,6 +247,7 @@ impl Catalog {
             .chain((self.format >= 9).then_some(Record::Format9))
             .chain((self.format >= 10).then_some(Record::Format10))
             .chain((self.format >= 11).then_some(Record::Format11))
+            .chain((self.format >= 12).then_some(Record::Format12))
             .chain(self.folder_quotas().map(|(folder, it)| Record::Quotas(folder.clone(), it.clone())))
             .chain(self.registries.values().cloned().map(Record::Registry))
             .chain(self.devices.values().cloned().map(Record::Device))

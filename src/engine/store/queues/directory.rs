@@ -54,11 +54,6 @@ pub trait QueueDirectory: Send + 'static {
         None
     }
 
-    /// Whether all nodes can read a message that is saved once for several outputs.
-    fn supports_output_sharing(&self) -> bool {
-        false
-    }
-
     /// Proposes to record how far partitions have consumed the spool. The caller retries until the catalog has the
     /// report. `is_urgent` says that a client may be waiting for it.
     fn report_taken(&self, reports: Vec<(u16, Stamp)>, is_urgent: bool);

@@ -16,23 +16,17 @@ use crate::store::wire::queue::encode_batch;
 #[derive(Default)]
 pub(super) struct OutputTerm {
     is_proposed: bool,
-    is_sharing_proposed: bool,
 }
 
 impl OutputTerm {
-    /// The commands that start the term and the sharing. Each is returned once, as soon as the cluster's format
-    /// allows it.
+    /// The commands that start the term. They are returned once.
     pub(super) fn take_command(&mut self, directory: &dyn QueueDirectory) -> Option<Bytes> {
-        let mut commands = Vec::new();
-        if !self.is_proposed {
-            commands =
-                vec![QueueCommand::BeginTerm(directory.new_output_term()?), QueueCommand::BeginLedgers];
-            self.is_proposed = true;
+        if self.is_proposed {
+            return None;
         }
-        if !self.is_sharing_proposed && directory.supports_output_sharing() {
-            commands.push(QueueCommand::BeginOutputSharing);
-            self.is_sharing_proposed = true;
-        }
-        (!commands.is_empty()).then(|| encode_batch(&QueueBatch { stamp: Stamp::default(), commands }))
+        let term = QueueCommand::BeginTerm(directory.new_output_term()?);
+        let commands = vec![term, QueueCommand::BeginLedgers, QueueCommand::BeginOutputSharing];
+        self.is_proposed = true;
+        Some(encode_batch(&QueueBatch { stamp: Stamp::default(), commands }))
     }
 }

@@ -157,7 +157,7 @@ fn revocations_read_back_and_so_does_every_state_on_the_way() {
     (releasing.lists[0].this_update_s, releasing.lists[0].next_update_s) = (5, None);
     let mut delta = upload("r1", [3000]);
     (delta.lists[0].kind, delta.lists[0].this_update_s) = (CrlKind::Delta { released: Vec::new() }, 6);
-    let mut postponing = CrlUpload { postpones_warnings: true, ..upload("r1", []) };
+    let mut postponing = upload("r1", []);
     (postponing.lists[0].this_update_s, postponing.lists[0].next_update_s) = (7, Some(100));
     let decisions = [link(3, Some(2)), CrlUpload { is_locked_out: Some(true), ..link(4, None) }]
         .map(|it| CrlUpload { registry: RegistryId::new("r1"), ..it });

@@ -325,10 +325,8 @@ mod tests {
         assert_eq!(queue_to_wire(patch, QueueLimits::DEVICE), old);
 
         let device_queue = QueueLimitsPatch { bytes_max: Some(LimitSetting::Exact(16 << 20)), ..patch };
-        let mut stated = SpaceSettingsPatch { device_queue, ..SpaceSettingsPatch::default() };
+        let stated = SpaceSettingsPatch { device_queue, ..SpaceSettingsPatch::default() };
         let settings = SpaceSettings::default().patched(&stated);
         assert_eq!(settings_from_wire(settings_to_wire(&settings)).unwrap(), settings);
-        stated.fit_queues_to_format_10();
-        assert_eq!(queue_to_wire(stated.device_queue, QueueLimits::DEVICE), old);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::domain::device_command::{CommandId, CommandReply, MailboxCommand};
+use crate::domain::device_command::{CommandId, CommandKind, CommandReply, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
@@ -35,6 +35,13 @@ pub enum MailboxStep {
     Rejected(Reason),
     /// The device has replied; `true` for a failure.
     Replied(CommandReply, bool),
+}
+
+impl MailboxStep {
+    /// The report of a device's reply, truncated to what a command of this kind keeps.
+    pub fn reply(kind: CommandKind, payload: &[u8], has_failed: bool) -> Self {
+        Self::Replied(CommandReply::new(payload, kind.reply_bytes_max()), has_failed)
+    }
 }
 
 impl MailboxChange {

@@ -22,6 +22,7 @@ impl Catalog {
             Record::Format9 => self.enter_format(9),
             Record::Format10 => self.enter_format(10),
             Record::Format11 => self.enter_format(11),
+            Record::Format12 => self.enter_format(12),
             Record::Quotas(folder, quotas) => drop(self.usage.quotas.insert(folder, quotas)),
             Record::Registry(registry) => {
                 self.check_id_is_free(registry.id.as_str())?;

@@ -83,8 +83,6 @@ pub struct CrlUpload {
     pub lists: Vec<RevocationList>,
     /// See [`Revocations::merged`].
     pub has_deadline: bool,
-    /// See [`Revocations::postpone_warnings`].
-    pub postpones_warnings: bool,
     /// `None` keeps the stored value, here and in `ancestry`.
     pub is_locked_out: Option<bool>,
     pub ancestry: Option<Ancestry>,
@@ -102,7 +100,6 @@ impl CrlUpload {
             subject,
             lists: Vec::new(),
             has_deadline: true,
-            postpones_warnings: false,
             is_locked_out: None,
             ancestry: None,
             predecessor: None,
@@ -259,9 +256,7 @@ impl RevocationTable {
         let stored = self.of_key(&authority.key_digest);
         let before = self.revocations_of(&authority.key_digest);
         let mut after = before.merged(lists, *has_deadline, now_s);
-        if upload.postpones_warnings {
-            after.postpone_warnings(lists, now_s);
-        }
+        after.postpone_warnings(lists, now_s);
         for (count, max, limit) in [
             (after.revoked_count() + after.held_count(), SERIAL_NUMBERS_MAX, Limit::RevokedSerialNumbers),
             (after.distribution_point_count(), DISTRIBUTION_POINTS_MAX, Limit::DistributionPoints),

@@ -83,12 +83,6 @@ impl SpaceSettingsPatch {
             ..self
         }
     }
-
-    /// Fits the queue limits to format 10, which cannot tell `auto` from its guaranteed values.
-    pub fn fit_queues_to_format_10(&mut self) {
-        self.device_queue = self.device_queue.without_exact(QueueLimits::DEVICE);
-        self.backend_queue = self.backend_queue.without_exact(QueueLimits::BACKEND);
-    }
 }
 
 /// Changes to [`QueueSettings`]. `None` leaves a value unchanged.
@@ -97,20 +91,6 @@ pub struct QueueLimitsPatch {
     pub messages_max: Option<LimitSetting<Option<u64>>>,
     pub bytes_max: Option<LimitSetting<u64>>,
     pub age_max_s: Option<LimitSetting<u32>>,
-}
-
-impl QueueLimitsPatch {
-    /// Replaces each value that equals its counterpart in `guaranteed` by `auto`.
-    fn without_exact(self, guaranteed: QueueLimits) -> Self {
-        fn unless<T: PartialEq>(given: Option<LimitSetting<T>>, value: T) -> Option<LimitSetting<T>> {
-            given.map(|given| if given == LimitSetting::Exact(value) { LimitSetting::Auto } else { given })
-        }
-        Self {
-            messages_max: unless(self.messages_max, guaranteed.messages_max),
-            bytes_max: unless(self.bytes_max, guaranteed.bytes_max),
-            age_max_s: unless(self.age_max_s, guaranteed.age_max_s),
-        }
-    }
 }
 
 /// Which of a space's two queue settings applies to a session.

@@ -254,7 +254,7 @@ impl Rollout {
     ///
     /// # Errors
     /// [`Rejection`] if the rollout does not wait for the approval of this wave.
-    pub fn check_approval(&self, wave: u8) -> Result<bool, Rejection> {
+    fn check_approval(&self, wave: u8) -> Result<bool, Rejection> {
         match wave.checked_sub(self.wave) {
             None | Some(0) => Ok(false),
             Some(1) if self.state == RolloutState::PausedForApproval => Ok(true),
