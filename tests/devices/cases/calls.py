@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import raw_mqtt
 from fleet_calls import Fleet, decoded
-from nodes import Node, cluster, until_serving
+from nodes import cluster, until_serving
 from peers import VERSIONS
 from plant import REGISTRY
 from raw_client import RawClient

@@ -1,12 +1,11 @@
 """The defaults of registries and CAs: new, omitted, stated, exported, upgraded and restored."""
 
 import json
-import os
 
 from certificates import Certificate, authority
 from fleet_calls import Fleet
 from format_10 import node_of_format_10, upgrade
-from nodes import Node, cluster, until_serving, until_whole
+from nodes import Node
 from plant import OUTPUTS, REGISTRY
 from receiver import Receiver
 from rest import YANDEX, Api

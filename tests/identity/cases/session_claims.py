@@ -2,7 +2,6 @@
 
 Claims used to be stored on the device, so all connections had those of the token that connected last."""
 
-import os
 from typing import Any
 
 from cases.http_authentication import ALLOW, EXTERNAL, Service

@@ -1,14 +1,13 @@
 """Alarms with other programs and releases, wrong clocks, restores and exhausted limits."""
 
 import json
-import os
 import pathlib
 import struct
 import textwrap
 import urllib.request
 
 from nodes import Node
-from plant import OUTPUTS, REGISTRY
+from plant import REGISTRY
 from receiver import Receiver
 from stage import HOST, Server, installed, listens, same, succeed, until
 
@@ -16,7 +15,6 @@ from cases.alarms import ACKNOWLEDGED, OFF, ON, PENDING, RAISED, Site, rule, sec
 from cases.children import Site as GatewaySite
 from cases.children import child
 from cases.gateway_recipes import blocks_of
-from cases.upgrade import HOLD_FORMAT, until_newest_format
 
 HOUR_S = 3600
 
