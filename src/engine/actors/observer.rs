@@ -181,6 +181,12 @@ impl ApplyObserver for Observer {
         }
     }
 
+    fn epoch_changed(&self, catalog: &Catalog, node: u32) {
+        if Some(node) == self.own_node.get() {
+            self.close_past_epochs(catalog);
+        }
+    }
+
     fn set_replaying(&self, is_replaying: bool) {
         self.is_replaying.store(is_replaying, Ordering::Release);
     }
@@ -196,6 +202,7 @@ impl ApplyObserver for Observer {
         groups.chain(self.spaces.groups.ids()).for_each(|id| self.shared_subscription_changed(catalog, id));
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
+        self.close_past_epochs(catalog);
         if !catalog.revocations().is_empty() {
             self.close_revoked(catalog);
         }
@@ -463,6 +470,14 @@ impl Observer {
             let guard = Arc::new(self.effects.hold(index));
             shard.control(Control::EndSwept { catalog: Arc::clone(&catalog), node, guard });
         }
+    }
+
+    /// Closes every connection of an epoch that has ended, even if its session had ended earlier. Such a connection
+    /// would otherwise wait for a lease, while the node's next epoch waits for the connection.
+    fn close_past_epochs(&self, catalog: &Catalog) {
+        let Some(node) = self.own_node.get() else { return };
+        let next = catalog.epoch_of_node(node).unwrap_or(catalog.applied_index() + 1);
+        self.shards.iter().for_each(|shard| shard.control(Control::EndEpochsBefore(next)));
     }
 
     fn close_revoked(&self, catalog: &Catalog) {

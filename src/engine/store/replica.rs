@@ -30,6 +30,9 @@ pub trait ApplyObserver: Send + Sync + 'static {
     /// One event of the command at `index`. `catalog` is the state after the whole command.
     fn applied(&self, catalog: &Catalog, index: u64, event: &Event);
 
+    /// A node has begun or ended an epoch. Follows the events of that change.
+    fn epoch_changed(&self, _catalog: &Catalog, _node: u32) {}
+
     /// The whole state was replaced by a snapshot. This happens at startup before any client connects, and at any time
     /// on a node that has fallen behind its peers.
     fn restored(&self, _catalog: &Catalog) {}
@@ -175,6 +178,7 @@ impl Replica for CatalogReplica {
         catalog.enter(self.term.load(Ordering::Relaxed), index);
         catalog.node_changed(index, node, epoch, &mut events);
         self.announce(catalog, &events);
+        self.observer.epoch_changed(&self.catalog.read(), node);
         self.end_entry(previous);
     }
 

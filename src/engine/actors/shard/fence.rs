@@ -101,6 +101,15 @@ impl ShardState {
         }
     }
 
+    /// Closes the established connections of the epochs before `next`, without waiting for a lease.
+    pub(super) fn end_epochs_before(&self, next: u64) {
+        for link in self.outboxes.iter().filter_map(|outbox| outbox.link.as_ref()) {
+            if link.is_live.get() && link.epoch.get() < next {
+                link.request_close(CloseReason::NodeGone);
+            }
+        }
+    }
+
     /// After a snapshot is installed, closes the established connections that are not in `kept`. A connection whose
     /// session is still being opened learns the outcome from the response to its request.
     pub(super) fn keep_sessions(&mut self, kept: &BTreeMap<OutboxSlot, u64>, guard: &Arc<EffectGuard>) {

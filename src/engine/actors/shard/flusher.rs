@@ -234,6 +234,7 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.end_session(target, epoch, reason, &guard.into());
         }
         Control::EndSwept { catalog, node, guard } => shard.end_swept(&catalog, node, &guard),
+        Control::EndEpochsBefore(epoch) => shard.end_epochs_before(epoch),
         Control::EndRevoked(table) => shard.scan_for_revoked(*table),
         Control::Keep { kept, guard } => shard.keep_sessions(&kept, &guard),
         Control::Queued(pending, recorded) => shard.queued(pending, recorded),

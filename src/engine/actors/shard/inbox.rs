@@ -223,6 +223,8 @@ pub enum Control {
         /// Keeps the entry from being in effect until the connections have closed.
         guard: Arc<EffectGuard>,
     },
+    /// The node's epochs before this one have ended: close their connections.
+    EndEpochsBefore(u64),
     /// The stored CRLs have changed: close the connections whose certificates they list.
     EndRevoked(Box<RevocationTable>),
     /// A snapshot was installed: close all sessions except `kept`.

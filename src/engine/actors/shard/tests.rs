@@ -66,6 +66,22 @@ pub(super) fn tick(shard: &mut ShardState, ticks: u64) {
     }
 }
 
+/// A connection that was taken over waited for a lease, which its evicted node could not get until it had closed.
+#[test]
+fn no_close_waits_for_a_lease_after_its_epoch() {
+    for reason in [CloseReason::TakenOver, CloseReason::Kicked, CloseReason::QueueLost, CloseReason::Behind] {
+        let (mut shard, link, slot) = shard_with_one();
+        link.epoch.set(7);
+        link.is_live.set(true);
+        shard.end_session(slot.into(), 7, reason.clone(), &Effects::new().hold(8).into());
+        shard.end_epochs_before(7);
+        assert_eq!(link.take_close(), Some(reason.clone()), "its epoch goes on");
+        link.note_close(reason);
+        shard.end_epochs_before(10);
+        assert!(link.take_close().is_some_and(|it| !it.waits_for_lease()));
+    }
+}
+
 /// A client must not time out while the server has paused reading to wait for its disk.
 #[test]
 fn keep_alive_does_not_expire_while_reading_is_paused() {
