@@ -18,6 +18,8 @@ pub enum CrlFileError {
     NoList,
     #[error("must have whole PEM sections X509 CRL (section {0} is cut off or damaged)")]
     Damaged(usize),
+    #[error("must not mix DER and PEM; convert each DER list with `openssl crl -inform DER`")]
+    Mixed,
 }
 
 /// The lists of a file, each as DER. Other PEM sections, such as the CA's key, are dropped.
@@ -38,10 +40,21 @@ pub fn lists(content: &[u8]) -> Result<Vec<Vec<u8>>, CrlFileError> {
             let decode = |(section, number): (pem::Section<'_>, usize)| {
                 section.decode().filter(|der| pem::is_signed_object(der)).ok_or(CrlFileError::Damaged(number))
             };
-            sections.map(decode).collect::<Result<_, _>>()?
+            let lists: Vec<_> = sections.map(decode).collect::<Result<_, _>>()?;
+            if !lists.is_empty() && has_der_header(content) {
+                return Err(CrlFileError::Mixed);
+            }
+            lists
         }
     };
     if lists.is_empty() { Err(CrlFileError::NoList) } else { Ok(lists) }
+}
+
+/// Whether a signed DER object begins anywhere, even one that is cut off: a long sequence that starts with a sequence.
+fn has_der_header(content: &[u8]) -> bool {
+    content.array_windows::<6>().any(|start| {
+        matches!(start, [0x30, 0x81, _, 0x30, ..] | [0x30, 0x82, _, _, 0x30, _] | [0x30, 0x83, _, _, _, 0x30])
+    })
 }
 
 /// `None` unless the content consists of signed DER objects.

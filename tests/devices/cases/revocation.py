@@ -23,7 +23,7 @@ from rest import (
     encoded,
     moment,
 )
-from stage import same, until
+from stage import same, succeed, until
 
 from cases.onboarding import check_refused, factory, refusal_of
 from cases.status import until_affected
@@ -343,6 +343,11 @@ def rejected_files_store_nothing(stage):
         (INVALID_ARGUMENT, ca.crl(3).read_bytes() + other.crl(4).read_bytes()),
     ):
         assert "crl" in fleet.api.refused(code, "POST", REVOKE_PATH, {"crl": encoded(content)})
+    # A DER list beside a PEM list was taken for a comment.
+    pem, der = ca.crl(5).read_bytes(), stage.folder / "list.der"
+    succeed("openssl", "crl", "-in", ca.crl(6), "-outform", "DER", "-out", der)
+    for content in (der.read_bytes() + pem, pem + der.read_bytes(), pem + der.read_bytes()[:40]):
+        assert "DER and PEM" in fleet.api.refused(INVALID_ARGUMENT, "POST", REVOKE_PATH, {"crl": encoded(content)})
     same(stored(fleet)["revokedCount"], 1)
 
 
