@@ -14,6 +14,8 @@ pub struct WarningKind {
 
 /// Every kind, the most urgent first.
 pub(super) const KINDS: &[&WarningKind] = &[
+    &WarningKind::PUBLISHERS_REJECTED,
+    &WarningKind::QUEUE_QUOTA_REACHED,
     &WarningKind::ISSUER_UNREACHABLE,
     &WarningKind::AUTHENTICATOR_UNREACHABLE,
     &WarningKind::ANONYMOUS_REJECTED,
@@ -208,6 +210,32 @@ impl WarningKind {
             "Память почти исчерпана",
             "Выделите узлу больше памяти или сократите самую большую её часть (см. `rookery usage`). \
              Новые узлы помогут только с подключениями.",
+        ],
+    };
+
+    /// The queues of a registry or broker have their fair share of the disks. `rookery status` fails.
+    pub const PUBLISHERS_REJECTED: Self = Self {
+        code: "publishers_rejected",
+        english: [
+            "No disk space for queues",
+            "Messages for queues are rejected. Find the backlogs with `rookery queue list`, and delete forgotten sessions with `rookery session delete`, or add disk space.",
+        ],
+        russian: [
+            "Нет места на диске для очередей",
+            "Сообщения для очередей отклоняются. Найдите большие очереди командой `rookery queue list` и удалите забытые сессии командой `rookery session delete` или добавьте места на диске.",
+        ],
+    };
+
+    /// The queues of a folder have reached its quota.
+    pub const QUEUE_QUOTA_REACHED: Self = Self {
+        code: "queue_quota_reached",
+        english: [
+            "Queue quota reached",
+            "Messages for queues are rejected. Find the backlogs with `rookery queue list`, and delete forgotten sessions with `rookery session delete`, or raise the quota.",
+        ],
+        russian: [
+            "Квота очередей исчерпана",
+            "Сообщения для очередей отклоняются. Найдите большие очереди командой `rookery queue list` и удалите забытые сессии командой `rookery session delete` или увеличьте квоту.",
         ],
     };
 

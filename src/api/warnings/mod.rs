@@ -3,6 +3,7 @@
 //! [`kind`] lists the kinds with their advice, and [`set`] collects the cases that a caller may see. `ListWarnings`
 //! gathers them from the catalog, the partitions and every node. Warnings are computed on request, and never stored.
 //! [`clients`] finds the clients that miss messages or reach a limit.
+//! [`backlogs`] finds the registries and brokers whose queues accept no messages.
 //! [`silence`] finds the registries with many silent devices.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 //! [`certificates`] finds the registries whose devices are about to be locked out.
@@ -11,6 +12,7 @@
 //! [`anonymous`] gives the notice about nodes that differ in their anonymous access.
 
 pub mod anonymous;
+pub mod backlogs;
 pub mod certificates;
 pub mod clients;
 pub mod dropped;

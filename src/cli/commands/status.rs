@@ -82,7 +82,7 @@ impl MessageRates {
 }
 
 impl CommandContext {
-    /// Prints the summary. Fails if the cluster or an output is unhealthy.
+    /// Prints the summary. Fails if the cluster or an output is unhealthy, or if queues lack disk space.
     pub async fn status(&mut self, arguments: &StatusArguments) -> Result<(), CliError> {
         if arguments.warnings {
             return self.list_warnings(arguments.strict).await;
@@ -107,7 +107,7 @@ impl CommandContext {
             format => print_object(format, &summary.object(format.spelling()))?,
         }
         health::verdict(&status)?;
-        match &summary.outputs.problems[..] {
+        match &summary.delivery_problems().collect::<Vec<_>>()[..] {
             [] if arguments.strict => strict_verdict(
                 summary.warnings().len() + summary.report.warnings.len(),
                 summary.report.gap.clone(),
@@ -141,7 +141,12 @@ impl Summary<'_> {
                 _ => complaint,
             }
         });
-        complaints.chain(self.outputs.problems.iter().cloned()).collect()
+        complaints.chain(self.delivery_problems()).collect()
+    }
+
+    /// The problems of outputs and backlogs.
+    fn delivery_problems(&self) -> impl Iterator<Item = String> {
+        self.outputs.problems.iter().cloned().chain(self.report.problems())
     }
 
     /// Warnings about expiring server certificates, clock offsets and password overload.

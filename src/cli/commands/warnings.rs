@@ -15,6 +15,9 @@ use crate::resource::{entries, typed};
 /// The most cases of one kind that the server lists.
 const CASES_MAX: u32 = 1000;
 
+/// The one kind of warning that makes the cluster unhealthy: no quota explains it, and only an operator can end it.
+const PUBLISHERS_REJECTED: &str = "publishers_rejected";
+
 /// The server's warnings, as the status summary needs them.
 #[derive(Default)]
 pub(super) struct WarningReport {
@@ -29,8 +32,15 @@ pub(super) struct WarningReport {
     pub(super) gap: Option<String>,
 }
 
+impl WarningReport {
+    /// The warnings that count as problems of the cluster.
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().filter(|warning| warning.kind == PUBLISHERS_REJECTED).map(headline)
+    }
+}
+
 impl CommandContext {
-    /// A failed call is only a gap in the report, because warnings must not change the exit code.
+    /// A failed call is only a gap in the report, which fails `--strict`.
     pub(super) async fn warning_report(&mut self) -> Result<WarningReport, CliError> {
         let answer = match self.client.call(STATUS, "ListWarnings", json!({})).await {
             Ok(answer) => answer,

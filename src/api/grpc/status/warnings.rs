@@ -9,6 +9,7 @@ use crate::api::grpc::call::{Backend, run_blocking};
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
+use crate::api::warnings::backlogs::BlockedSpaces;
 use crate::api::warnings::set::WarningSet;
 use crate::api::warnings::{anonymous, certificates, clients, rollouts, silence, usage};
 use crate::diagnosis::language::Language;
@@ -36,9 +37,11 @@ pub async fn list(
     let queues = QueueReports::troubled(&backend.queues, &catalog, QUEUES_MAX);
     let (ClusterAnswers { responses, silent_nodes }, reports, queues) =
         tokio::join!(nodes, ask_nodes(&*backend.operators), queues);
+    let blocked = BlockedSpaces::find(&backend.queues, &catalog, &reports.responses).await;
     let unchecked_for = backend.catalog.silence_unchecked_for();
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
+        blocked.add_to(&mut warnings, &catalog);
         certificates::add_expiring(&mut warnings, &catalog);
         certificates::add_authorities(&mut warnings, &catalog);
         clients::add_mailboxes(&mut warnings, &catalog);
