@@ -81,7 +81,8 @@ class Run:
 
     def build(self, groups: Sequence[Group], *, with_guard: bool) -> dict[str, Executable] | None:
         """Builds the suites and the programs that they start. Returns None if the build fails."""
-        needs = needs_of(groups)
+        # `--failed` selects whole suites, but the plain build has only what the default tier needs.
+        needs = needs_of(it for it in groups if it.is_in("default") or not self.is_plain)
         os.environ["ROOKERY_TEST_BINARY"] = str(self.options.binary or DEBUG_SERVER)
         if self.options.binary or self.is_plain:
             os.environ["ROOKERY_TEST_NO_TINY_THRESHOLDS"] = "1"
