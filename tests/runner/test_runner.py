@@ -11,6 +11,7 @@ import threading
 import time
 import tomllib
 import unittest
+from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
 from unittest import mock
@@ -66,7 +67,7 @@ def run(names, *arguments, settings="", ci="", history=None, builds=True, linter
                 cargo,
                 suite_names=lambda: ["demo"],
                 build=lambda *_: Job("test build", [build], is_test=False),
-                build_plain=lambda *_: Job("plain build", [build], is_test=False),
+                build_plain=lambda _, programs: Job(" ".join([*programs, "plain build"]), [build], is_test=False),
             ),
             mock.patch.multiple(checks, linters=lambda: linters, compiling=list),
         ):
@@ -179,6 +180,12 @@ class Selection(unittest.TestCase):
             self.assertTrue(any(it.endswith(f"{build} build") for it in lines), (arguments, lines))
         self.assertGreater(history.cpu_seconds["demo a"], 0)
 
+    def test_repeating_a_plain_run_builds_no_program_of_another_tier(self):
+        history, settings = History(), 'tests = [{ match = ["c"], tier = "full", needs = ["other-release"] }]'
+        run("a b_fails c", settings=settings, history=history)
+        _, lines = run("a b_fails c", "--failed", settings=settings, history=history)
+        self.assertEqual([it for it in lines if "other-release" in it], [])
+
     def test_the_default_tier_needs_only_the_plain_build(self):
         black_box = {it["name"] for it in tomllib.loads((ROOT / "tests/Cargo.toml").read_text())["test"]}
         parsed = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
@@ -194,6 +201,34 @@ class Selection(unittest.TestCase):
         parsed = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
         needs = {tool for groups in parsed.values() for group in groups for tool in group.needs}
         self.assertEqual(needs - machine.TOOLS.keys(), set())
+
+
+class Guarantees(unittest.TestCase):
+    def setUp(self):
+        self.tests = tomllib.loads((ROOT / "tests/guarantees.toml").read_text())
+
+    def test_each_guarantee_is_listed(self):
+        page = (ROOT / "docs/reference/guarantees.md").read_text()
+        self.assertEqual([*self.tests, "What is not guaranteed"], re.findall(r"^### (.*)", page, re.MULTILINE))
+
+    def test_ci_runs_a_test_of_each_guarantee(self):
+        parsed = suites.parse(suites.SETTINGS.read_text(), cargo.suite_names())
+
+        def is_in_ci(suite, name):
+            groups = (it for it in parsed[suite] if not it.variant)
+            return next(it for it in groups if not it.match or any(fnmatchcase(name, p) for p in it.match)).is_in("full")
+
+        unguarded = [it for it, tests in self.tests.items() if not any(is_in_ci(*test.split()) for test in tests)]
+        self.assertEqual(unguarded, [])
+
+    def test_each_listed_test_exists(self):
+        for test in {it for tests in self.tests.values() for it in tests}:
+            suite, path = test.split()
+            *modules, name = (it for it in path.split("::") if it != "tests")
+            folder = ROOT / ("src/engine" if suite == "engine-lib" else f"tests/{suite}")
+            files = [folder.joinpath(*modules).with_suffix(".rs"), folder / f"cases/{modules[-1]}.py"]
+            source = "".join(it.read_text() for it in files if it.exists())
+            self.assertTrue(re.search(rf"\b(fn|def) {name}\(", source), test)
 
 
 class Budget(unittest.TestCase):

@@ -103,6 +103,8 @@ pub const REPLICAS: usize = 3;
 const FAULT_MAX_MS: u64 = 40_000;
 /// Longest time between two faults.
 const CALM_MAX_MS: u64 = 8_000;
+/// Longest time of each of the first steps, which take every kind of fault once.
+const FIRST_STEP_MAX_MS: u64 = 6_000;
 /// Shortest time of either.
 const TIME_MIN_MS: u64 = 300;
 
@@ -116,6 +118,10 @@ pub fn schedule(seed: u64, limits: Limits, part: Part) -> Vec<Step> {
     let mut steps = Vec::new();
     if part == Part::Replicas && limits.nodes <= REPLICAS {
         return steps;
+    }
+    if part == Part::Nodes {
+        steps = each_kind_once(&mut random, limits, left);
+        left -= steps.iter().map(|step| (step.calm + step.lasts).as_millis() as u64).sum::<u64>();
     }
     loop {
         let calm = random.random_range(TIME_MIN_MS..calm_max_ms);
@@ -133,10 +139,35 @@ pub fn schedule(seed: u64, limits: Limits, part: Part) -> Vec<Step> {
     }
 }
 
+/// Every kind of a node's fault in a random order, so that a short run misses none.
+fn each_kind_once(random: &mut StdRng, limits: Limits, total_ms: u64) -> Vec<Step> {
+    let sickness = *Sickness::of_machines().choose(random).expect("the list is not empty");
+    let mut any = || {
+        let node = random.random_range(0..limits.nodes);
+        target(random, node)
+    };
+    let mut faults = vec![
+        Fault::Kill(any()),
+        Fault::KillAll,
+        Fault::Pause(any()),
+        Fault::Restart(any()),
+        Fault::PutBack(any()),
+    ];
+    faults.extend(limits.disks.then(|| Fault::FillDisk(any())));
+    faults.extend(limits.machines.then(|| Fault::Sick(any(), sickness)));
+    faults.shuffle(random);
+    let each = Duration::from_millis(FIRST_STEP_MAX_MS.min(total_ms / faults.len() as u64) / 4 * 4);
+    faults.into_iter().map(|fault| Step { calm: each / 4, fault, lasts: each / 4 * 3 }).collect()
+}
+
+fn target(random: &mut StdRng, node: usize) -> Target {
+    if random.random_bool(0.4) { Target::Leader } else { Target::Node(node) }
+}
+
 fn fault(random: &mut StdRng, limits: Limits, part: Part) -> Fault {
     let nodes = limits.nodes;
     let (first, second) = pair(random, nodes);
-    let target = if random.random_bool(0.4) { Target::Leader } else { Target::Node(first) };
+    let target = target(random, first);
     match part {
         Part::Replicas => Fault::Evacuate(first),
         Part::Nodes if nodes > REPLICAS && random.random_bool(0.2) => Fault::Leave(first),
@@ -205,6 +236,18 @@ mod tests {
             let steps = schedule(seed, limits(60), Part::Network);
             let total: Duration = steps.iter().map(|step| step.calm + step.lasts).sum();
             assert!(!steps.is_empty() && total <= Duration::from_secs(60), "seed {seed}: {steps:?}");
+        }
+    }
+
+    /// The run of CI never paused or restarted a node, filled a disk or killed all nodes.
+    #[test]
+    fn a_short_run_has_each_fault_of_a_node() {
+        for seed in 0..50 {
+            let steps = schedule(seed, limits(30), Part::Nodes);
+            let kind = |step: &Step| format!("{:?}", step.fault).split('(').next().map(str::to_owned);
+            let mut kinds: Vec<_> = steps.iter().filter_map(kind).collect();
+            kinds.sort();
+            assert_eq!(kinds, ["FillDisk", "Kill", "KillAll", "Pause", "PutBack", "Restart", "Sick"]);
         }
     }
 

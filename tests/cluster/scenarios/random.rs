@@ -65,23 +65,27 @@ pub(super) fn faults(cluster: &Arc<Cluster>, seed: u64, total: Duration, disks: 
     if let Some(children) = children {
         run(children.finish());
     }
-    if let Some(alarms) = alarms {
-        run(alarms.finish());
-    }
+    run(alarms.finish());
     if let Some(silence) = silence {
         run(silence.finish());
     }
-    expect_no_violation(workload);
+    // The default run tests the checker, however many events a fast machine produces.
+    let events_max = if total.as_secs() <= SECONDS { usize::MAX } else { SELF_TEST_EVENTS_MAX };
+    check_history(workload, events_max);
 }
 
 /// Ends a fleet on a healed cluster; fails with the related part of the history if a promise was broken.
 pub(super) fn expect_no_violation(workload: Workload) {
+    check_history(workload, SELF_TEST_EVENTS_MAX);
+}
+
+fn check_history(workload: Workload, self_test_events_max: usize) {
     let cluster = Arc::clone(&workload.shared().cluster);
     let (history, violations) = run(workload.finish());
     if !violations.is_empty() {
         fail(&cluster, &history, &violations);
     }
-    expect_sharp_eyes(&history);
+    expect_sharp_eyes(&history, self_test_events_max);
 }
 
 /// Testing the checker repeats the whole check six times, so long runs leave that to the short ones.
@@ -90,12 +94,12 @@ const SELF_TEST_EVENTS_MAX: usize = 60_000;
 /// Takes demanded receipts out of a good history, one at a time: the checker must miss each. They are one of a clean
 /// session and, if there were persistent ones, one of a backlog, of a will, of QoS 2 and of the group. That of QoS 2 is
 /// also doubled.
-fn expect_sharp_eyes(history: &History) {
+fn expect_sharp_eyes(history: &History, self_test_events_max: usize) {
     let view = View::of(history);
     let demanded = delivery::demanded(&view);
     eprintln!("{} events, {} receipts were demanded, none was missed", history.events.len(), demanded.len());
     let &(session, message) = demanded.first().expect("something was acknowledged and had to arrive");
-    let tests_checker = history.events.len() <= SELF_TEST_EVENTS_MAX;
+    let tests_checker = history.events.len() <= self_test_events_max;
     if tests_checker {
         expect_missed(history, &[session], message);
     }

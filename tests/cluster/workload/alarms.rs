@@ -14,7 +14,7 @@ use rookery_harness::{
     cluster::Cluster,
     fixture::PASSWORD,
     packet::{Connect, Message, Packet},
-    runtime::{WAIT, eventually, holds_within, let_time_pass},
+    runtime::{WAIT, holds_within, let_time_pass},
     webhook::Webhook,
     wire::Wire,
 };
@@ -27,8 +27,6 @@ use tokio::{
 
 use super::requests::{PATIENCE, connect, request, start_webhook};
 
-/// The first data format with the target `alarm`.
-const ALARM_FORMAT: u64 = 11;
 /// Each door, and the kind of topic on which it reports.
 const DOORS: [(&str, &str); 4] =
     [("door-a", "events"), ("door-b", "events"), ("door-c", "state"), ("door-d", "state")];
@@ -42,6 +40,9 @@ const CYCLE: [(bool, u64); 8] =
     [(true, 0), (false, 0), (true, 500), (true, 500), (false, 500), (true, 8500), (false, 500), (false, 500)];
 /// The webhook's output can be in its longest pause between retries when the faults end.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// A run of this length must have a door that was surely open for long, and then closed.
+const LONG_RUN: Duration = Duration::from_secs(240);
 
 /// The running doors, and the target of their messages and events.
 pub struct Alarms {
@@ -61,13 +62,8 @@ struct DoorMessage {
 type Episode = (usize, Option<usize>);
 
 impl Alarms {
-    /// Needs a healthy cluster. Returns `None` if its data format has no alarms.
-    pub async fn start(cluster: &Arc<Cluster>) -> Option<Self> {
-        let format = eventually("the status of the cluster", async || cluster.status(0).ok()).await.format;
-        if format < ALARM_FORMAT {
-            eprintln!("data format {format} has no alarms");
-            return None;
-        }
+    /// Needs a healthy cluster.
+    pub async fn start(cluster: &Arc<Cluster>) -> Self {
         let webhook = start_webhook(cluster).await;
         let topics = ["$devices/+/events", "$devices/+/state", "$lifecycle/+/alarm"];
         let mut outputs = vec![json!({ "name": "web", "topics": topics, "http": { "url": webhook.url() } })];
@@ -93,29 +89,34 @@ impl Alarms {
         let (is_ending, ending) = watch::channel(false);
         let start = |door| tokio::spawn(keep_swinging(Arc::clone(cluster), door, ending.clone()));
         let service = tokio::spawn(watch_service(Arc::clone(cluster), ending.clone()));
-        Some(Self { webhook, is_ending, doors: (0..DOORS.len()).map(start).collect(), service })
+        Self { webhook, is_ending, doors: (0..DOORS.len()).map(start).collect(), service }
     }
 
     /// Checks the events on a healed cluster.
     pub async fn finish(self) {
         self.is_ending.send_replace(true);
         let served = self.service.await.expect("watching the nodes does not panic");
+        let mut demanded = 0;
         for (door, task) in DOORS.into_iter().zip(self.doors) {
             let sent = task.await.expect("the door does not panic");
             let verdict = || check(&self.webhook, door, &sent, &served);
             holds_within(RETRY_PAUSE + WAIT, || verdict().is_ok()).await;
-            eprintln!("{}: {}", door.0, verdict().unwrap_or_else(|error| panic!("{}: {error}", door.0)));
+            demanded += verdict().unwrap_or_else(|error| panic!("{}: {error}", door.0));
         }
+        eprintln!("{demanded} closed episodes had to raise a lasting alarm");
+        let is_long = served.first().is_some_and(|first| first.elapsed() > LONG_RUN);
+        assert!(demanded > 0 || !is_long, "the faults have excused every lasting alarm");
     }
 }
 
 /// The door's last message opens it, so its events are complete once both rules have raised for that message.
+/// Returns how many closed episodes had to raise a lasting alarm.
 fn check(
     webhook: &Webhook,
     (door, kind): (&str, &str),
     sent: &[DoorMessage],
     served: &[Instant],
-) -> Result<String, String> {
+) -> Result<usize, String> {
     let (mut ids, mut messages, mut events) = (BTreeSet::new(), Vec::new(), BTreeMap::new());
     for body in webhook.bodies("/") {
         let mut record: Value = serde_json::from_str(&body).expect("a record is JSON");
@@ -149,12 +150,7 @@ fn check(
             "the door was open for long during {expected:?}, but the alarms were {lasting:?}"
         ));
     }
-    Ok(format!(
-        "{} messages gave {} instant and {} lasting alarms",
-        messages.len(),
-        instant.len(),
-        lasting.len()
-    ))
+    Ok(episodes.iter().filter(|it| it.1.is_some() && must_raise(**it, sent, served) == Some(true)).count())
 }
 
 fn number_in(object: &Value) -> usize {
