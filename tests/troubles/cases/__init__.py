@@ -1,0 +1,1 @@
+"""The cases of the suite; `main.rs` lists them."""
