@@ -74,7 +74,14 @@ def forgotten_backlog(deployment, *limits):
     if limits:
         deployment.entry.run("quota", "set", team.name, *limits)
     fill(team, topic)
-    yield
+
+    def keep_full(_):
+        with contextlib.suppress(AssertionError), team.device("camera") as camera:
+            is_accepted(camera, topic, noise())
+        time.sleep(0.5)
+
+    with deployment.repeating(keep_full):
+        yield
     with team.client(team.name, "ingest-7d4f9"):
         pass
 
