@@ -68,9 +68,15 @@ def check_jobs(deployment, phase, failure):
     return [f"{phase}: {error}" for error in errors if error]
 
 
+def check_logs(nodes):
+    panics = [line for node in nodes for line in node.log.read_text().splitlines() if ": panic " in line]
+    assert not panics, panics
+
+
 def check_row(stage, trouble, failure=None, *, during_restart=None, disk_mib=None):
     """Every job works in both teams, except for `failure`. `during_restart` replaces that while a node is down."""
     deployment = Deployment(stage, disk_mib)
+    stage.callback(check_logs, deployment.nodes)
     with trouble(deployment):
         errors = check_jobs(deployment, "during the trouble", failure)
         deployment.restarting.stop()
