@@ -1,4 +1,4 @@
-//! Sends entries and heartbeats to one node, over a single stream while the node keeps responding.
+//! Sends entries or heartbeats to one node, over a single stream while the node keeps responding.
 //!
 //! A unary RPC costs both nodes headers, a task and wake-ups, and a single entry needs two requests per follower: one
 //! to replicate the entry and one to commit it.

@@ -2,25 +2,24 @@
 
 use std::future::{pending, ready};
 use std::io;
-use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hyper_util::rt::TokioIo;
-use openraft::raft::AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1 as pb;
 use rookery_proto::rookery::cluster::v1::raft_server::{Raft, RaftServer};
 use rookery_proto::transport::{self, Connection, ConnectionInfo, HttpService};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::append_sender::{AppendSender, CALL_TIMEOUT, PeerClients};
-use crate::entries::convert;
-use crate::entries::raft::{Entry, LogId, TypeConfig, Vote};
+use super::append_sender::{AppendSender, CALL_TIMEOUT, CallFailure, PeerClients};
+use crate::entries::convert::AppendResponse::{Conflict, HigherVote, Success};
+use crate::entries::convert::{self, AppendResponse};
+use crate::entries::raft::{Entry, LeaderId, LogId, TypeConfig, Vote};
 use crate::transport::{Channels, Purpose};
 
 const FOLLOWER: u64 = 2;
@@ -34,11 +33,11 @@ type Reply<T> = Result<Response<T>, Status>;
 struct Arrival {
     purpose: Purpose,
     request: Append,
-    response: oneshot::Sender<AppendEntriesResponse<u64>>,
+    response: oneshot::Sender<AppendResponse>,
 }
 
 impl Arrival {
-    fn respond(self, response: AppendEntriesResponse<u64>) {
+    fn respond(self, response: AppendResponse) {
         let _cancelled = self.response.send(response);
     }
 }
@@ -119,7 +118,7 @@ impl Raft for Follower {
 }
 
 fn id(index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(1, 1), index)
+    LogId::new(LeaderId { term: 1, node_id: 1 }, index)
 }
 
 /// The entries after `previous`, up to and including `last`.
@@ -127,10 +126,6 @@ fn append(previous: u64, last: u64) -> Append {
     let blank = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
     let entries = (previous + 1..=last).map(blank).collect();
     Append { vote: Vote::new_committed(1, 1), prev_log_id: Some(id(previous)), leader_commit: None, entries }
-}
-
-fn deadline() -> Instant {
-    Instant::now() + Duration::from_millis(100)
 }
 
 struct Fixture {
@@ -147,124 +142,80 @@ impl Fixture {
         Fixture { sender: AppendSender::new(PeerClients { channels, node_id: FOLLOWER }), arrivals }
     }
 
-    async fn send(&mut self, request: Append) -> Option<AppendEntriesResponse<u64>> {
-        self.sender.send(request, deadline()).await.map(Result::unwrap)
-    }
-
-    /// Checks that `request` times out, and that the follower receives exactly one call: on this connection, and for
-    /// this range of [`append`].
-    async fn expect_call(&mut self, request: Append, purpose: Purpose, range: (u64, u64)) -> Arrival {
-        assert_eq!(self.send(request).await, None);
-        let arrival = self.arrivals.try_recv().unwrap();
-        let previous = arrival.request.prev_log_id.unwrap().index;
-        let last = previous + arrival.request.entries.len() as u64;
-        assert_eq!((arrival.purpose, (previous, last)), (purpose, range));
+    /// Sends `request`, and checks that the follower receives exactly these calls: each on its connection, and for its
+    /// range of [`append`]. The follower takes a third of the timeout to respond, and fails a call without a response.
+    async fn send(
+        &mut self,
+        request: Append,
+        calls: &[(Purpose, (u64, u64), Option<AppendResponse>)],
+    ) -> Result<AppendResponse, CallFailure> {
+        let follower = async {
+            for (purpose, range, response) in calls {
+                let arrival = self.arrivals.recv().await.unwrap();
+                let previous = arrival.request.prev_log_id.unwrap().index;
+                let last = previous + arrival.request.entries.len() as u64;
+                assert_eq!((arrival.purpose, (previous, last)), (*purpose, *range));
+                let repeated = timeout(CALL_TIMEOUT / 3, self.arrivals.recv()).await;
+                assert!(repeated.is_err(), "an append is sent once");
+                if let Some(response) = response {
+                    arrival.respond(*response);
+                }
+            }
+        };
+        let (result, ()) = tokio::join!(self.sender.send(&request), follower);
         assert!(self.arrivals.is_empty());
-        arrival
-    }
-
-    /// Starts `append(1, MANY)` to a follower that lacks the entries. Returns the transfer and the first heartbeat.
-    async fn start_transfer(&mut self) -> (Arrival, Arrival) {
-        let probe = self.expect_call(append(1, MANY), Purpose::Raft, (MANY, MANY)).await;
-        let heartbeat = self.expect_call(append(1, MANY), Purpose::Raft, (1, 1)).await;
-        probe.respond(Conflict);
-        (self.expect_call(append(1, MANY), Purpose::Bulk, (1, MANY)).await, heartbeat)
+        result
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_wait_for_the_call_in_flight() {
+async fn a_slow_call_is_sent_once() {
     let mut fixture = Fixture::new();
     // A unary call, then an append and a heartbeat on the stream.
-    for (previous, last) in [(1, 2), (2, 3), (3, 3)] {
-        let call = fixture.expect_call(append(previous, last), Purpose::Raft, (previous, last)).await;
-        assert_eq!(fixture.send(append(previous, last)).await, None);
-        call.respond(Success);
-        assert_eq!(fixture.send(append(previous, last)).await, Some(Success));
-        assert!(fixture.arrivals.is_empty());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_retry_confirms_only_entries_that_were_both_sent_and_requested() {
-    for (last, expected) in [(2, Success), (4, PartialSuccess(Some(id(3))))] {
-        let mut fixture = Fixture::new();
-        fixture.expect_call(append(1, 3), Purpose::Raft, (1, 3)).await.respond(Success);
-        assert_eq!(fixture.send(append(1, last)).await, Some(expected));
+    for range in [(1, 2), (2, 3), (3, 3)] {
+        let response = fixture.send(append(range.0, range.1), &[(Purpose::Raft, range, Some(Success))]).await;
+        assert_eq!(response.unwrap(), Success);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_late_response_does_not_answer_another_request() {
-    let next_term = Append { vote: Vote::new_committed(2, 1), ..append(1, 3) };
-    for (request, range) in [(next_term, (1, 3)), (append(2, 3), (2, 3)), (append(1, 1), (1, 1))] {
-        let mut fixture = Fixture::new();
-        fixture.expect_call(append(1, 3), Purpose::Raft, (1, 3)).await.respond(Success);
-        fixture.expect_call(request, Purpose::Raft, range).await;
+    let mut fixture = Fixture::new();
+    fixture.send(append(1, 2), &[(Purpose::Raft, (1, 2), Some(Success))]).await.unwrap();
+    let sent_at = Instant::now();
+    assert!(matches!(fixture.sender.send(&append(2, 3)).await, Err(CallFailure::TimedOut(_))));
+    assert_eq!(sent_at.elapsed().as_secs(), CALL_TIMEOUT.as_secs());
+    fixture.arrivals.try_recv().unwrap().respond(Success);
+    let response = fixture.send(append(5, 6), &[(Purpose::Raft, (5, 6), Some(Conflict))]).await;
+    assert_eq!(response.unwrap(), Conflict);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_call_can_be_sent_again() {
+    let mut fixture = Fixture::new();
+    for response in [None, Some(Success), None, Some(Success)] {
+        let result = fixture.send(append(1, 2), &[(Purpose::Raft, (1, 2), response)]).await;
+        assert_eq!(result.ok(), response);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_or_expired_call_is_sent_again() {
+async fn a_probe_saves_the_transfer_of_entries_that_the_follower_has_or_would_reject() {
     let mut fixture = Fixture::new();
-    drop(fixture.expect_call(append(1, 2), Purpose::Raft, (1, 2)).await);
-    assert!(fixture.sender.send(append(1, 2), deadline()).await.unwrap().is_err());
-    let _unanswered = fixture.expect_call(append(1, 2), Purpose::Raft, (1, 2)).await;
-    tokio::time::advance(CALL_TIMEOUT).await;
-    fixture.expect_call(append(1, 2), Purpose::Raft, (1, 2)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_probe_saves_the_transfer_of_entries_that_the_follower_has() {
-    let mut fixture = Fixture::new();
-    for (previous, last) in [(1, MANY), (MANY, 2 * MANY)] {
-        let respond = async {
-            let probe = fixture.arrivals.recv().await.unwrap();
-            assert_eq!((probe.request.prev_log_id, probe.request.entries.len()), (Some(id(last)), 0));
-            probe.respond(Success);
-        };
-        let (response, ()) = tokio::join!(fixture.sender.send(append(previous, last), deadline()), respond);
-        assert_eq!(response.unwrap().unwrap(), Success);
-        assert!(fixture.arrivals.is_empty());
+    for response in [Success, Success, HigherVote(Vote::new(2, 3))] {
+        let result = fixture.send(append(1, MANY), &[(Purpose::Raft, (MANY, MANY), Some(response))]).await;
+        assert_eq!(result.unwrap(), response);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_during_a_transfer_confirm_no_entries() {
+async fn only_a_successful_transfer_ends_probing() {
     let mut fixture = Fixture::new();
-    let (_transfer, heartbeat) = fixture.start_transfer().await;
-    heartbeat.respond(Success);
-    let due = deadline();
-    assert_eq!(fixture.send(append(1, MANY)).await, Some(PartialSuccess(Some(id(1)))));
-    assert!(Instant::now() >= due, "openraft retries at once, so an early return would flood the follower");
-    fixture.expect_call(append(1, MANY), Purpose::Raft, (1, 1)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_successful_transfer_ends_probing() {
-    let mut fixture = Fixture::new();
-    let (transfer, _heartbeat) = fixture.start_transfer().await;
-    transfer.respond(Success);
-    assert_eq!(fixture.send(append(1, MANY)).await, Some(Success));
-    fixture.expect_call(append(MANY, 2 * MANY), Purpose::Bulk, (MANY, 2 * MANY)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_rejected_heartbeat_cancels_the_transfer() {
-    let mut fixture = Fixture::new();
-    let (transfer, heartbeat) = fixture.start_transfer().await;
-    heartbeat.respond(HigherVote(Vote::new(2, 3)));
-    assert_eq!(fixture.send(append(1, MANY)).await, Some(HigherVote(Vote::new(2, 3))));
-    fixture.expect_call(append(1, MANY), Purpose::Raft, (MANY, MANY)).await;
-    assert!(transfer.response.is_closed());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failed_heartbeat_keeps_the_transfer() {
-    let mut fixture = Fixture::new();
-    let (transfer, heartbeat) = fixture.start_transfer().await;
-    drop(heartbeat);
-    assert!(fixture.sender.send(append(1, MANY), deadline()).await.unwrap().is_err());
-    transfer.respond(Success);
-    assert_eq!(fixture.send(append(1, MANY)).await, Some(Success));
+    for response in [Conflict, Success] {
+        let calls =
+            [(Purpose::Raft, (MANY, MANY), Some(Conflict)), (Purpose::Bulk, (1, MANY), Some(response))];
+        assert_eq!(fixture.send(append(1, MANY), &calls).await.unwrap(), response);
+    }
+    let calls = [(Purpose::Bulk, (MANY, 2 * MANY), Some(Success))];
+    assert_eq!(fixture.send(append(MANY, 2 * MANY), &calls).await.unwrap(), Success);
 }

@@ -1,52 +1,154 @@
-//! Behaviour of openraft 0.9 that we rely on although its API does not promise it, and the operations built on it.
+//! Behaviour of openraft that we rely on although its API does not promise it, and the operations built on it. Messages
+//! from other nodes reach a core only through [`append`], [`vote`] and [`install_snapshot`].
 //!
 //! Check each row before upgrading the library. The tests are in `partitions/openraft_tests.rs`.
 //!
-//! | Assumption | Used for | In 0.10 |
-//! | --- | --- | --- |
-//! | A vote request or append in term 0 returns the current vote and changes nothing | pre-vote, vote recovery | |
-//! | An append may carry an uncommitted vote, which ends the leader lease | [`bare_vote`] | debug assertion |
-//! | A higher node ID wins within a term | [`NOBODY`], leases | |
-//! | A repeated vote request is granted without an fsync; a late response is lost | [`campaign`] | |
-//! | A leader accepts writes however long no follower has responded | idle partitions | writes are refused |
-//! | Success of an empty append commits nothing | not sending such appends | counts as quorum contact |
-//! | Writes and triggers are enqueued on their first poll | `now_or_never` in partitions | bounded channel |
-//! | A partial success without new entries makes the leader retry at once | heartbeats during a large append | |
-//! | A late response is dated by the retry that receives it | keeping a quorum over slow links | |
-//! | The core replicates only after its own fsync | judging a leader by its disk | both overlap |
+//! | Assumption | Used for |
+//! | --- | --- |
+//! | A vote request in term 0 returns the current vote and changes nothing | pre-vote |
+//! | A vote request that names the current vote as a transfer overrides the leader lease | [`adopt`], [`vote`] |
+//! | A higher node ID wins within a term | [`NOBODY`], leases |
+//! | A repeated vote request is granted without an fsync | [`campaign`] |
+//! | Once a quorum has responded, a leader accepts writes for `election_timeout_max` | idle partitions, slow links |
+//! | Success of an empty append commits nothing | not sending such appends |
+//! | A failed append lets a postponed purge proceed | [`super::purge`] |
 //!
-//! Because of late responses, `millis_since_quorum_ack` can understate the time since a follower last accepted this
-//! leader. Use it to detect a lost quorum, but never to grant a lease.
-//!
-//! Nodes of earlier releases send bare votes too, so a port must translate them on arrival.
+//! The functions return `None` if the core has stopped.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use openraft::{Raft, RaftTypeConfig};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::alias::SnapshotOf;
+use openraft::{Instant as _, Membership, Raft, RaftState};
 use rookery_proto::rookery::cluster::v1 as pb;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::entries::convert;
-use crate::entries::raft::{LogId, Vote};
+use super::leader_contact::LEADER_TIMEOUT;
+use crate::entries::convert::{self, AppendResponse};
+use crate::entries::raft::{LeaderId, LogId, RaftTypes, Vote};
 
 /// A Raft ID that no node or replica has. A vote for it ends earlier terms, and any candidate of its term overrides it.
 pub(crate) const NOBODY: u64 = 0;
 
-/// A message that only carries a vote. Its previous entry exists on no node, so a core adopts the vote and leaves its
-/// log unchanged. Unlike a vote request, it is accepted while the current leader's lease lasts.
-pub(crate) fn bare_vote<Types: RaftTypeConfig<NodeId = u64>>(vote: Vote) -> AppendEntriesRequest<Types> {
-    let nowhere = LogId::new(vote.leader_id, u64::MAX);
-    AppendEntriesRequest { vote, prev_log_id: Some(nowhere), entries: Vec::new(), leader_commit: None }
+/// Why a snapshot was not passed to the Raft core.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SnapshotRefusal {
+    #[error("the sender of the snapshot is not a leader, or was deposed while it read the snapshot")]
+    NotOfLeader,
+    #[error("the snapshot conflicts with entries that are committed on this node")]
+    Diverged,
+    #[error("the Raft core has stopped")]
+    Stopped,
+}
+
+/// Like `Raft::with_raft_state`, which logs an error if its caller is cancelled.
+async fn read_state<Types: RaftTypes, T: Send + 'static>(
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
+    read: impl FnOnce(&RaftState<Types>) -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, result) = oneshot::channel();
+    raft.external_request(|state| drop(sender.send(read(state)))).await.ok()?;
+    result.await.ok()
+}
+
+/// Makes a core abandon its leader and persist an uncommitted vote, whatever its log and the leader's lease. Returns
+/// the core's vote, which differs only if it is higher.
+pub(crate) async fn adopt<Types: RaftTypes>(
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
+    vote: Vote,
+) -> Option<Vote> {
+    debug_assert!(!vote.is_committed(), "only an append or a snapshot shows that a vote is committed");
+    let last_log_id = Some(LogId::new(LeaderId { term: u64::MAX, node_id: u64::MAX }, u64::MAX));
+    let mut current = raft.metrics().borrow_watched().vote;
+    loop {
+        let request = VoteRequest { vote, last_log_id, leadership_transfer_from: Some(current) };
+        current = raft.vote(request).await.ok()?.vote;
+        if current >= vote {
+            return Some(current);
+        }
+    }
 }
 
 /// Moves a core to `term` as a follower, and returns whether that worked. Under a vote for the node itself, openraft
 /// would keep the candidate or leader state of an earlier term, and ignore the next [`campaign`].
-pub(crate) async fn step_down_to<Types: RaftTypeConfig<NodeId = u64>>(raft: &Raft<Types>, term: u64) -> bool {
-    raft.append_entries(bare_vote(Vote::new(term, NOBODY))).await.is_ok_and(|answer| answer.is_conflict())
+pub(crate) async fn step_down_to<Types: RaftTypes>(
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
+    term: u64,
+) -> bool {
+    let vote = Vote::new(term, NOBODY);
+    adopt(raft, vote).await == Some(vote)
+}
+
+/// Handles an append. One with an uncommitted vote only announces that vote, and openraft must not see it.
+pub(crate) async fn append<Types: RaftTypes>(
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
+    request: AppendEntriesRequest<Types>,
+) -> Option<AppendResponse> {
+    if request.vote.is_committed() {
+        return raft.append_entries(request).await.ok().map(AppendResponse::from);
+    }
+    let current = adopt(raft, request.vote).await?;
+    Some(if current == request.vote { AppendResponse::Conflict } else { AppendResponse::HigherVote(current) })
+}
+
+/// Handles a vote request. It is denied for [`LEADER_TIMEOUT`] after this core has heard its leader, or was elected.
+pub(crate) async fn vote<Types: RaftTypes>(
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
+    request: VoteRequest<Types>,
+) -> Option<VoteResponse<Types>> {
+    let expired = read_state(raft, |state| {
+        let is_expired = state.vote_last_modified().is_none_or(|at| at.elapsed() >= LEADER_TIMEOUT);
+        is_expired.then(|| *state.vote_ref())
+    });
+    raft.vote(VoteRequest { leadership_transfer_from: expired.await?, ..request }).await.ok()
+}
+
+/// Handles a snapshot that is already on disk, and returns the core's vote. openraft panics on the refused ones.
+pub(crate) async fn install_snapshot<Types: RaftTypes, Machine: RaftStateMachine<Types>>(
+    raft: &Raft<Types, Machine>,
+    vote: Vote,
+    snapshot: SnapshotOf<Types, Machine::SnapshotData>,
+) -> Result<Vote, SnapshotRefusal> {
+    let last = snapshot.meta.last_log_id;
+    if !vote.is_committed() || last.is_some_and(|last| last.leader_id > vote.leader_id) {
+        return Err(SnapshotRefusal::NotOfLeader);
+    }
+    if let Some(last) = last {
+        let obstacle = read_state(raft, move |state| first_obstacle(state, last));
+        if let Some(index) = obstacle.await.ok_or(SnapshotRefusal::Stopped)?? {
+            // The conflict truncates the log.
+            let prev_log_id = Some(LogId::new(last.leader_id, index));
+            append(
+                raft,
+                AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None },
+            )
+            .await;
+        }
+    }
+    let response = raft.install_full_snapshot(vote, snapshot).await;
+    response.map(|response| response.vote).map_err(|_| SnapshotRefusal::Stopped)
+}
+
+/// In a log that is shorter than a snapshot, the first entry of a later leader than the snapshot's `last` entry. Such
+/// entries were never committed, but openraft does not truncate them, and fails a debug assertion.
+fn first_obstacle<Types: RaftTypes>(
+    state: &RaftState<Types>,
+    last: LogId,
+) -> Result<Option<u64>, SnapshotRefusal> {
+    match state.local_committed() {
+        Some(committed) if last <= *committed => return Ok(None),
+        Some(committed) if last.index <= committed.index => return Err(SnapshotRefusal::Diverged),
+        _ => {}
+    }
+    let Some(end) = state.log_ids.last().filter(|end| end.index < last.index) else { return Ok(None) };
+    let is_later = |index: &u64| state.log_ids.get(*index).is_some_and(|id| id.leader_id > last.leader_id);
+    Ok((0..=end.index).rev().take_while(is_later).last())
 }
 
 /// Starts an election in the next term. `last` is the end of the candidate's log.
@@ -55,20 +157,20 @@ pub(crate) async fn step_down_to<Types: RaftTypeConfig<NodeId = u64>>(raft: &Raf
 /// `slack`, the same vote request is first sent through `ask`, and a quorum gets that long to persist its votes. Only
 /// the responses to openraft's own request are counted, so safety does not depend on this step.
 pub(crate) async fn campaign<Types, Response>(
-    raft: &Raft<Types>,
+    raft: &Raft<Types, impl RaftStateMachine<Types>>,
     last: Option<LogId>,
     slack: Duration,
     ask: impl Fn(u64, pb::VoteRequest) -> Response,
 ) where
-    Types: RaftTypeConfig<NodeId = u64>,
+    Types: RaftTypes<Membership = Membership<u64, <Types as openraft::RaftTypeConfig>::Node>>,
     Response: Future<Output = Option<pb::VoteResponse>>,
 {
     if !slack.is_zero() {
         let Ok(before) = raft.with_raft_state(|state| *state.vote_ref()).await else { return };
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let vote = Vote::new(before.leader_id.term + 1, metrics.id);
-        let request = convert::vote_request_message(&VoteRequest::new(vote, last));
+        let request = convert::vote_request_message(&VoteRequest::<Types>::new(vote, last));
         let mut responses: FuturesUnordered<_> = membership
             .voter_ids()
             .filter(|voter| *voter != metrics.id)
@@ -85,10 +187,10 @@ pub(crate) async fn campaign<Types, Response>(
         })
         .await;
         // Another election has overtaken this one.
-        if raft.with_raft_state(|state| *state.vote_ref()).await != Ok(before) {
+        if raft.with_raft_state(|state| *state.vote_ref()).await.ok() != Some(before) {
             return;
         }
     }
     // The metrics show when the core has stopped.
-    let _stopped = raft.trigger().elect().await;
+    let _stopped = raft.trigger().elect(false).await;
 }

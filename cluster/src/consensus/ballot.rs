@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{VoteId, VoteRequest};
 use tokio::time::timeout;
@@ -78,12 +79,7 @@ pub(crate) enum Candidacy {
 impl Voters {
     /// The voter sets: normally one, two during joint consensus.
     fn sets(&self) -> Vec<BTreeSet<u64>> {
-        self.raft.metrics().borrow().membership_config.membership().get_joint_config().clone()
-    }
-
-    /// Whether there is no other voter to ask.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.sets().iter().flatten().all(|voter| *voter == self.node_id)
+        self.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 
     /// Runs a pre-vote round. Returns as soon as a quorum of verified voters has responded.
@@ -245,9 +241,8 @@ impl PreVoteResults {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::entries::raft::LeaderId;
 
     const SOON: Duration = Duration::ZERO;
 
@@ -255,7 +250,7 @@ mod tests {
     /// verified.
     fn results(answers: &[(u64, u64, bool)]) -> PreVoteResults {
         let answer = |(node_id, index, is_log_verified): &(u64, u64, bool)| {
-            let last = Some(LogId::new(CommittedLeaderId::new(1, 1), *index));
+            let last = Some(LogId::new(LeaderId { term: 1, node_id: 1 }, *index));
             (*node_id, PreVoteResponse { last, term: *index, is_unverified: !is_log_verified })
         };
         PreVoteResults::new(
@@ -317,7 +312,7 @@ mod tests {
 
     #[test]
     fn an_unverified_voter_votes_only_for_the_longest_log() {
-        let last = |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index));
+        let last = |index| Some(LogId::new(LeaderId { term: 1, node_id: 1 }, index));
         let all = results(&[(1, 7, false), (2, 8, false), (3, 9, false)]);
         assert!(all.supports(last(9)) && all.supports(last(10)));
         assert!(!all.supports(last(8)));

@@ -3,13 +3,13 @@
 //! Raft assumes that voters never lose an entry that they confirmed or a vote that they gave. A data directory that was
 //! restored from a copy breaks this assumption, and nothing in it shows that. So a process that starts is *unverified*
 //! until it has followed a leader up to that leader's commit index: its log then again holds everything it may have
-//! confirmed. Until then it campaigns and votes under the rules of [`crate::consensus::ballot`], and it never
-//! resumes a leadership that it finds on its disk.
+//! confirmed. Until then it campaigns and votes under the rules of [`crate::consensus::ballot`].
 //!
 //! Copies of different age can also have diverged. A node must not follow a leader whose log contradicts what the node
 //! has applied, or it would serve a mixture of both. It stops and reports why.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
@@ -27,8 +27,6 @@ use crate::storage::log_store::LogStore;
 pub(crate) struct History {
     /// The commit index when this process first caught up with a leader or became one.
     verified: watch::Sender<Option<u64>>,
-    /// Whether a Raft core of this process has opened the log before: the log cannot have been replaced since.
-    has_begun: AtomicBool,
     /// Since when a quorum has reported no leader, or 0.
     leaderless_since_ns: AtomicU64,
     /// The log of the current Raft core.
@@ -71,21 +69,13 @@ impl History {
         self.verified.subscribe()
     }
 
-    /// Called before a Raft core uses the log. The first core of a process does not resume a leadership of the previous
-    /// process: the directory may have been restored from a copy, and the others may have elected another leader since.
+    /// Called before a Raft core uses the log. No core resumes a leadership: followers may hold entries that the
+    /// previous core had not fsynced, and their log IDs must not be used again. The directory may also be an old copy.
     ///
     /// # Errors
     /// When the vote cannot be written.
-    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
-    pub(crate) async fn begin(
-        &self,
-        log: &LogStore,
-        node_id: u64,
-    ) -> Result<(), crate::entries::raft::StorageError> {
-        if !self.has_begun.load(Ordering::Acquire) {
-            log.relinquish(node_id).await?;
-            self.has_begun.store(true, Ordering::Release);
-        }
+    pub(crate) async fn begin(&self, log: &LogStore, node_id: u64) -> io::Result<()> {
+        log.relinquish(node_id).await?;
         *self.log.lock() = Some(log.clone());
         Ok(())
     }
@@ -193,13 +183,13 @@ impl Contradiction {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload, Vote};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entries::raft::Entry;
+    use crate::entries::raft::{Entry, LeaderId, Vote};
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        LogId::new(LeaderId { term, node_id: 1 }, index)
     }
 
     /// A log with term 1 up to index 5 and term 2 after it. Entries before index 3 are purged.

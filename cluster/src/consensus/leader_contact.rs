@@ -3,21 +3,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 
-use crate::consensus::config::ELECTION_TIMEOUT_MAX_MS;
 use crate::entries::raft::{Metrics, Raft};
 use crate::interface::health::LeaderHealth;
 use crate::interface::lease::now_ns;
 
-/// A leader is presumed dead after this long without contact. Must be at least the time for which voters refuse to vote
-/// after a heartbeat.
-pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
+/// A leader is presumed dead after this long without contact. Until then, its followers refuse to vote.
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that was silent for this long is no longer shown in the status.
 const FORGOTTEN: Duration = Duration::from_secs(3);
 /// A leader has lost its quorum after this long without acknowledgements from a majority.
-const QUORUM_LOST_MS: u64 = 2000;
+const QUORUM_LOST: Duration = Duration::from_secs(2);
 /// How long after its last heartbeat an unfit leader is denied pre-votes. Limited, because it may be the only electable
 /// node.
 const UNFIT_FOR: Duration = Duration::from_secs(5);
@@ -63,7 +62,7 @@ impl LeaderContact {
     pub(crate) fn needs_leader(&self, raft: &Raft) -> bool {
         let slack = *self.slack.lock();
         let metrics = raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         if metrics.state == ServerState::Leader {
             return lost_quorum(&metrics) && slack.is_zero();
         }
@@ -80,5 +79,5 @@ impl LeaderContact {
 /// Whether this leader has lost contact with its quorum and cannot commit.
 pub(crate) fn lost_quorum(metrics: &Metrics) -> bool {
     let has_peers = metrics.membership_config.membership().voter_ids().nth(1).is_some();
-    has_peers && metrics.millis_since_quorum_ack.is_some_and(|silence| silence > QUORUM_LOST_MS)
+    has_peers && metrics.last_quorum_acked.is_some_and(|at| at.elapsed() > QUORUM_LOST)
 }

@@ -1,10 +1,10 @@
 //! Leader election, and replication of the log from the leader to its followers.
 //!
 //! openraft implements the protocol. This module supplies its [`config`], its RPC client ([`raft_client`],
-//! [`append_sender`], [`append_calls`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure detection
-//! ([`leader_contact`]), protection against rolled-back data directories ([`history`], [`vote_recovery`]), pre-votes
-//! ([`ballot`]) and the timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour of
-//! openraft that the catalog and the partitions rely on.
+//! [`append_sender`], [`append_calls`], [`purge`]) and incoming snapshots ([`snapshot_intake`]). It adds leader failure
+//! detection ([`leader_contact`]), protection against rolled-back data directories ([`history`], [`vote_recovery`]),
+//! pre-votes ([`ballot`]) and the timing of campaigns ([`election`]). [`assumptions`] lists the undocumented behaviour
+//! of openraft that the catalog and the partitions rely on.
 
 mod append_calls;
 mod append_sender;
@@ -16,6 +16,7 @@ pub(crate) mod config;
 pub(crate) mod election;
 pub(crate) mod history;
 pub(crate) mod leader_contact;
+pub(crate) mod purge;
 pub(crate) mod raft_client;
 pub(crate) mod snapshot_intake;
 pub(crate) mod vote_recovery;

@@ -5,13 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{SnapshotChunk, SnapshotHead};
 use rookery_thresholds::Threshold;
@@ -21,9 +17,10 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::append_sender::{AppendSender, CallFailure, PeerClients};
+use super::append_sender::{AppendSender, CALL_TIMEOUT, CallFailure, PeerClients};
+use super::purge::LogPurges;
 use crate::entries::convert;
-use crate::entries::raft::{RaftMember, Snapshot, TypeConfig, Vote};
+use crate::entries::raft::{RaftMember, Snapshot, SnapshotFile, TypeConfig, Vote};
 use crate::interface::node_names::node_name;
 use crate::transport::{Channels, Purpose};
 
@@ -38,17 +35,21 @@ const BACKOFF: Duration = Duration::from_millis(200);
 /// Shorter outages are not logged, because a newly admitted member needs time to open its log.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 
-type CallError = RPCError<u64, RaftMember, RaftError<u64>>;
+type CallError = RPCError<TypeConfig>;
 
 /// Creates the RPC clients of one Raft core.
 pub(crate) struct RaftClients {
     pub(crate) channels: Channels,
+    pub(crate) purges: LogPurges,
 }
 
 /// The RPC client for one peer.
 pub(crate) struct RaftPeer {
     peer: PeerClients,
     appends: AppendSender,
+    purges: LogPurges,
+    /// False for the client that sends heartbeats, so that an outage is not logged twice.
+    logs_outages: bool,
     /// `None` if the last append got a response.
     outage: Option<Outage>,
 }
@@ -71,21 +72,25 @@ impl RaftNetworkFactory<TypeConfig> for RaftClients {
 
     async fn new_client(&mut self, target: u64, _peer: &RaftMember) -> RaftPeer {
         let peer = PeerClients { channels: self.channels.clone(), node_id: target };
-        RaftPeer { appends: AppendSender::new(peer.clone()), peer, outage: None }
+        let (appends, purges) = (AppendSender::new(peer.clone()), self.purges.clone());
+        RaftPeer { peer, appends, purges, logs_outages: true, outage: None }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, peer: &RaftMember) -> RaftPeer {
+        RaftPeer { logs_outages: false, ..self.new_client(target, peer).await }
     }
 }
 
-/// Reports any failure as `Unreachable`, the only error after which openraft backs off.
-fn unreachable(failure: &CallFailure) -> CallError {
+/// Reports any failure as `Unreachable`, after which openraft backs off at once.
+fn unreachable(failure: &(impl std::error::Error + 'static)) -> CallError {
     RPCError::Unreachable(Unreachable::new(failure))
 }
 
 impl RaftPeer {
     /// Logs once that a member is unreachable, and once that it is back.
-    fn note_reached(&mut self, failure: Option<&dyn std::error::Error>) {
-        let now = Instant::now();
+    fn note_reached(&mut self, sent_at: Instant, failure: Option<&CallFailure>) {
         if let Some(error) = failure {
-            if self.outage.get_or_insert(Outage { since: now, is_logged: false }).is_due(now) {
+            if self.outage.get_or_insert(Outage { since: sent_at, is_logged: false }).is_due(Instant::now()) {
                 tracing::warn!(
                     node_id = self.peer.node_id,
                     node_name = node_name(self.peer.node_id),
@@ -102,42 +107,40 @@ impl RaftPeer {
         }
     }
 
-    async fn ask_vote(&self, request: &VoteRequest<u64>) -> Result<VoteResponse<u64>, CallFailure> {
-        let answer = self.peer.client(Purpose::Raft)?.vote(convert::vote_request_message(request)).await?;
+    async fn ask_vote(
+        &self,
+        request: &VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, CallFailure> {
+        let mut client = self.peer.client(Purpose::Raft)?;
+        let answer = timeout(CALL_TIMEOUT, client.vote(convert::vote_request_message(request))).await??;
         Ok(convert::vote_response(answer.into_inner())?)
     }
 }
 
-impl RaftNetwork<TypeConfig> for RaftPeer {
-    /// Returns before openraft's own timeout. The append then stays in flight for the retry.
+impl RaftNetworkV2<TypeConfig> for RaftPeer {
+    type SnapshotData = SnapshotFile;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        let deadline = Instant::now() + option.hard_ttl().mul_f64(0.9);
-        match self.appends.send(request, deadline).await {
-            Some(Ok(response)) => {
-                self.note_reached(None);
-                Ok(response)
-            }
-            Some(Err(failure)) => {
-                self.note_reached(Some(&failure));
-                Err(unreachable(&failure))
-            }
-            None => {
-                let late = io::Error::from(io::ErrorKind::TimedOut);
-                self.note_reached(Some(&late));
-                Err(RPCError::Network(NetworkError::new(&late)))
-            }
+        _option: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, CallError> {
+        let sent_at = Instant::now();
+        let Some(response) = self.purges.unless_purged(&request, self.appends.send(&request)).await else {
+            return Err(unreachable(&io::Error::other("the entries are being purged")));
+        };
+        let result = response.and_then(|response| Ok(response.into_result(&request)?));
+        if self.logs_outages {
+            self.note_reached(sent_at, result.as_ref().err());
         }
+        result.map_err(|failure| unreachable(&failure))
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, CallError> {
+    ) -> Result<VoteResponse<TypeConfig>, CallError> {
         self.ask_vote(&request).await.map_err(|failure| unreachable(&failure))
     }
 
@@ -147,7 +150,7 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sending = Box::pin(send_snapshot(self.peer.client(Purpose::Bulk), vote, snapshot));
         match select(sending, Box::pin(cancel)).await {
             Either::Left((Ok(vote), _cancel)) => Ok(SnapshotResponse::new(vote)),
@@ -156,8 +159,8 @@ impl RaftNetwork<TypeConfig> for RaftPeer {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 
@@ -182,7 +185,7 @@ async fn send_snapshot(
     let head = SnapshotHead {
         vote: Some(convert::vote_message(&vote)),
         last_log_id: snapshot.meta.last_log_id.as_ref().map(convert::log_id_message),
-        snapshot_id: snapshot.meta.snapshot_id.clone(),
+        snapshot_id: snapshot.snapshot.snapshot_id,
         total_bytes: file.metadata().await?.len(),
     };
     let (chunks, receiver) = mpsc::channel(1);

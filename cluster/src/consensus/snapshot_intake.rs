@@ -3,16 +3,17 @@
 //! The call may end at any time: the connection breaks, or the leader or the membership changes. An incomplete snapshot
 //! is then removed. A complete snapshot is stored and installed by a separate task, which continues when the call ends.
 
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::{SnapshotChunk, SnapshotHead};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
+use crate::consensus::assumptions;
 use crate::consensus::leader_contact::LeaderContact;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Raft, Snapshot, SnapshotFile, SnapshotMeta, Vote};
@@ -49,9 +50,9 @@ pub(crate) struct SnapshotIntake {
     pub(crate) vote: Vote,
 }
 
-/// Counts the snapshot as a heartbeat, because the leader sends nothing else to this node until it is installed.
-/// Otherwise a node that receives a large snapshot would ask for votes as soon as it is done, and depose a healthy
-/// leader.
+/// Counts the snapshot as a heartbeat, because the core answers no heartbeats while it installs one, and a leader of
+/// release 0.11.0 sends none. Otherwise a node that receives a large snapshot would ask for votes as soon as it is
+/// done, and depose a healthy leader.
 struct Beat {
     leader_contact: Arc<LeaderContact>,
     /// False if the sender is the leader of an earlier term.
@@ -99,7 +100,7 @@ impl SnapshotIntake {
     pub(crate) async fn run(self) -> Result<Vote, Status> {
         let SnapshotIntake { receiver, mut chunks, first, head, vote } = self;
         let Receiver { raft, snapshots, guard, leader_contact, applied, slot } = receiver;
-        let is_of_leader = vote.is_committed() && vote >= raft.metrics().borrow().vote;
+        let is_of_leader = vote.is_committed() && vote >= raft.metrics().borrow_watched().vote;
         let beat = Beat { leader_contact, is_of_leader };
         // The previous snapshot may still be installing, although the call that brought it has ended.
         let slot = beat.during(slot.acquire_owned()).await.map_err(unavailable)?;
@@ -109,7 +110,7 @@ impl SnapshotIntake {
             // Install nothing. The Raft core is called only to process the vote.
             let meta =
                 SnapshotMeta { last_log_id: last_log_id.filter(|_| is_known), ..SnapshotMeta::default() };
-            let nothing = Snapshot { meta, snapshot: Box::new(SnapshotFile { path: PathBuf::new() }) };
+            let nothing = Snapshot { meta, snapshot: SnapshotFile::default() };
             return install(&raft, vote, nothing).await;
         }
         let needed = guard.reserve_bytes().saturating_add(head.total_bytes);
@@ -143,7 +144,7 @@ async fn take_over(
 }
 
 async fn install(raft: &Raft, vote: Vote, snapshot: Snapshot) -> Result<Vote, Status> {
-    Ok(raft.install_full_snapshot(vote, snapshot).await.map_err(unavailable)?.vote)
+    assumptions::install_snapshot(raft, vote, snapshot).await.map_err(unavailable)
 }
 
 async fn receive(

@@ -11,16 +11,15 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use openraft::raft::AppendEntriesResponse;
 use rookery_proto::rookery::cluster::v1::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::assumptions::bare_vote;
+use super::assumptions::adopt;
 use super::ballot::{PRE_VOTE_TIMEOUT, Voters, WAIT_MAX};
-use crate::entries::convert;
-use crate::entries::raft::Vote;
+use crate::entries::convert::{self, AppendResponse};
+use crate::entries::raft::{NO_VOTE, Vote};
 use crate::interface::node_names::node_labels;
 use crate::transport::Purpose;
 
@@ -87,7 +86,8 @@ impl VoteRecovery {
                 match answers.next().await {
                     Some(Some((voter, vote))) => {
                         self.first_contact_at.get_or_init(Instant::now);
-                        if adopt(&voters, vote).await.is_none() {
+                        // From now on, the core rejects leaders older than this vote.
+                        if adopt(&voters.raft, Vote { committed: false, ..vote }).await.is_none() {
                             return;
                         }
                         silent.remove(&voter);
@@ -115,17 +115,9 @@ async fn vote_of(voters: &Voters, voter: u64) -> Option<(u64, Vote)> {
     let vote = Some(convert::vote_message(&Vote::new(0, voters.node_id)));
     let asked = client.append_entries(AppendEntriesRequest { vote, ..AppendEntriesRequest::default() });
     match convert::append_response(timeout(PRE_VOTE_TIMEOUT, asked).await.ok()?.ok()?.into_inner()).ok()? {
-        AppendEntriesResponse::HigherVote(vote) => Some((voter, vote)),
-        _ => Some((voter, Vote::default())),
+        AppendResponse::HigherVote(vote) => Some((voter, vote)),
+        _ => Some((voter, NO_VOTE)),
     }
-}
-
-/// Makes the core reject leaders older than `vote`. Returns `None` if the core has stopped.
-async fn adopt(voters: &Voters, vote: Vote) -> Option<()> {
-    if voters.raft.with_raft_state(|state| state.vote_ref().leader_id).await.ok()? < vote.leader_id {
-        voters.raft.append_entries(bare_vote(Vote { committed: false, ..vote })).await.ok()?;
-    }
-    Some(())
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Converts openraft's requests and responses to and from protobuf messages.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use rookery_proto::rookery::cluster::v1 as proto;
 use rookery_proto::rookery::cluster::v1::append_entries_response::Result as Outcome;
 
-use crate::entries::raft::{Entry, LogId, TypeConfig, Vote};
+use crate::entries::raft::{Entry, LogId, RaftTypes, TypeConfig, Vote};
 use crate::entries::record::{self, LogIdRecord, RecordError, VoteRecord};
 
 /// Why a message is invalid.
@@ -14,8 +14,49 @@ pub(crate) enum ConvertError {
     NoVote,
     #[error("the message is empty")]
     Empty,
+    #[error("an append without a previous entry cannot conflict")]
+    ImpossibleConflict,
+    #[error("a follower accepts either all entries of an append or none")]
+    PartialSuccess,
     #[error("an entry of the message is not valid: {0}")]
     Entry(#[from] RecordError),
+}
+
+/// A follower's response to an append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppendResponse {
+    /// The previous entry and all new ones are on the follower's disk.
+    Success,
+    /// The follower has accepted the vote, but lacks the previous entry.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl<Types: RaftTypes> From<AppendResult<Types>> for AppendResponse {
+    fn from(result: AppendResult<Types>) -> AppendResponse {
+        match result {
+            Ok(_) => AppendResponse::Success,
+            Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+        }
+    }
+}
+
+impl AppendResponse {
+    /// Adds the log IDs that openraft expects. The message has none, because the request implies them.
+    pub(crate) fn into_result<Types: RaftTypes>(
+        self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<AppendResult<Types>, ConvertError> {
+        Ok(match self {
+            AppendResponse::Success => Ok(request.last_log_id()),
+            AppendResponse::Conflict => {
+                let log_id = request.prev_log_id.ok_or(ConvertError::ImpossibleConflict)?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
 }
 
 pub(crate) fn log_id_message(id: &LogId) -> proto::LogId {
@@ -60,50 +101,38 @@ pub(crate) fn append_request(
     })
 }
 
-pub(crate) fn append_response_message(answer: &AppendEntriesResponse<u64>) -> proto::AppendEntriesResponse {
-    let mut message = proto::AppendEntriesResponse::default();
-    message.result = match answer {
-        AppendEntriesResponse::Success => Some(Outcome::Success(proto::Empty {})),
-        AppendEntriesResponse::PartialSuccess(Some(matching)) => {
-            Some(Outcome::PartialSuccess(log_id_message(matching)))
-        }
-        AppendEntriesResponse::PartialSuccess(None) => {
-            message.partial_success_none = true;
-            None
-        }
-        AppendEntriesResponse::Conflict => Some(Outcome::Conflict(proto::Empty {})),
-        AppendEntriesResponse::HigherVote(vote) => Some(Outcome::HigherVote(vote_message(vote))),
+pub(crate) fn append_response_message(answer: &AppendResponse) -> proto::AppendEntriesResponse {
+    let result = match answer {
+        AppendResponse::Success => Outcome::Success(proto::Empty {}),
+        AppendResponse::Conflict => Outcome::Conflict(proto::Empty {}),
+        AppendResponse::HigherVote(vote) => Outcome::HigherVote(vote_message(vote)),
     };
-    message
+    proto::AppendEntriesResponse { result: Some(result), ..proto::AppendEntriesResponse::default() }
 }
 
-pub(crate) fn append_response(
-    message: proto::AppendEntriesResponse,
-) -> Result<AppendEntriesResponse<u64>, ConvertError> {
-    match message.result {
-        Some(Outcome::Success(proto::Empty {})) => Ok(AppendEntriesResponse::Success),
-        Some(Outcome::PartialSuccess(matching)) => {
-            Ok(AppendEntriesResponse::PartialSuccess(Some(log_id(matching))))
-        }
-        Some(Outcome::Conflict(proto::Empty {})) => Ok(AppendEntriesResponse::Conflict),
-        Some(Outcome::HigherVote(higher)) => Ok(AppendEntriesResponse::HigherVote(vote(Some(higher))?)),
-        None if message.partial_success_none => Ok(AppendEntriesResponse::PartialSuccess(None)),
-        None => Err(ConvertError::Empty),
+pub(crate) fn append_response(message: proto::AppendEntriesResponse) -> Result<AppendResponse, ConvertError> {
+    match message.result.ok_or(ConvertError::Empty)? {
+        Outcome::Success(proto::Empty {}) => Ok(AppendResponse::Success),
+        Outcome::Conflict(proto::Empty {}) => Ok(AppendResponse::Conflict),
+        Outcome::HigherVote(higher) => Ok(AppendResponse::HigherVote(vote(Some(higher))?)),
+        Outcome::PartialSuccess(_) => Err(ConvertError::PartialSuccess),
     }
 }
 
-pub(crate) fn vote_request_message(request: &VoteRequest<u64>) -> proto::VoteRequest {
+pub(crate) fn vote_request_message<Types: RaftTypes>(request: &VoteRequest<Types>) -> proto::VoteRequest {
     proto::VoteRequest {
         vote: Some(vote_message(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_message),
     }
 }
 
-pub(crate) fn vote_request(message: proto::VoteRequest) -> Result<VoteRequest<u64>, ConvertError> {
-    Ok(VoteRequest { vote: vote(message.vote)?, last_log_id: message.last_log_id.map(log_id) })
+pub(crate) fn vote_request<Types: RaftTypes>(
+    message: proto::VoteRequest,
+) -> Result<VoteRequest<Types>, ConvertError> {
+    Ok(VoteRequest::new(vote(message.vote)?, message.last_log_id.map(log_id)))
 }
 
-pub(crate) fn vote_response_message(answer: &VoteResponse<u64>) -> proto::VoteResponse {
+pub(crate) fn vote_response_message<Types: RaftTypes>(answer: &VoteResponse<Types>) -> proto::VoteResponse {
     proto::VoteResponse {
         vote: Some(vote_message(&answer.vote)),
         granted: answer.vote_granted,
@@ -112,26 +141,24 @@ pub(crate) fn vote_response_message(answer: &VoteResponse<u64>) -> proto::VoteRe
     }
 }
 
-pub(crate) fn vote_response(message: proto::VoteResponse) -> Result<VoteResponse<u64>, ConvertError> {
-    Ok(VoteResponse {
-        vote: vote(message.vote)?,
-        vote_granted: message.granted,
-        last_log_id: message.last_log_id.map(log_id),
-    })
+pub(crate) fn vote_response<Types: RaftTypes>(
+    message: proto::VoteResponse,
+) -> Result<VoteResponse<Types>, ConvertError> {
+    Ok(VoteResponse::new(vote(message.vote)?, message.last_log_id.map(log_id), message.granted))
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
     use crate::entries::command::CommandBatch;
-    use crate::entries::raft::LogPayload;
+    use crate::entries::raft::{LeaderId, LogPayload};
 
     fn id(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(7, 2), index)
+        LogId::new(LeaderId { term: 7, node_id: 2 }, index)
     }
 
     #[test]
@@ -161,21 +188,33 @@ mod tests {
     }
 
     #[test]
+    fn a_response_takes_its_log_ids_from_the_request() {
+        let request = |prev_log_id, entries| AppendEntriesRequest::<TypeConfig> {
+            vote: Vote::new_committed(7, 2),
+            prev_log_id,
+            leader_commit: None,
+            entries,
+        };
+        let append = request(Some(id(4)), vec![Entry { log_id: id(5), payload: EntryPayload::Blank }]);
+        let heartbeat = request(Some(id(4)), Vec::new());
+        assert_eq!(AppendResponse::Success.into_result(&append).unwrap(), Ok(Some(id(5))));
+        assert_eq!(AppendResponse::Success.into_result(&heartbeat).unwrap(), Ok(Some(id(4))));
+        let conflict = AppendError::Conflict { log_id: id(4), hint: None };
+        assert_eq!(AppendResponse::Conflict.into_result(&append).unwrap(), Err(conflict));
+        AppendResponse::Conflict.into_result(&request(None, Vec::new())).unwrap_err();
+    }
+
+    #[test]
     fn responses_and_votes_round_trip() {
-        let answers = [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::PartialSuccess(Some(id(3))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(Vote::new(8, 3)),
-        ];
+        let answers =
+            [AppendResponse::Success, AppendResponse::Conflict, AppendResponse::HigherVote(Vote::new(8, 3))];
         for answer in answers {
             assert_eq!(append_response(append_response_message(&answer)).unwrap(), answer);
         }
         assert!(matches!(append_response(proto::AppendEntriesResponse::default()), Err(ConvertError::Empty)));
-        let vote = VoteResponse { vote: Vote::new(8, 3), vote_granted: true, last_log_id: Some(id(2)) };
+        let vote = VoteResponse::<TypeConfig>::new(Vote::new(8, 3), Some(id(2)), true);
         assert_eq!(vote_response(vote_response_message(&vote)).unwrap(), vote);
-        let request = VoteRequest { vote: Vote::new(8, 3), last_log_id: None };
+        let request = VoteRequest::<TypeConfig>::new(Vote::new(8, 3), None);
         assert_eq!(vote_request(vote_request_message(&request)).unwrap(), request);
     }
 }

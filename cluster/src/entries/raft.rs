@@ -5,7 +5,11 @@ use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::type_config::alias::WatchReceiverOf;
+
 use crate::entries::command::CommandBatch;
+use crate::entries::raft_machine::MachineAdapter;
 
 openraft::declare_raft_types!(
     /// The openraft types of the catalog's Raft group.
@@ -15,32 +19,47 @@ openraft::declare_raft_types!(
     pub(crate) TypeConfig:
         D = LogPayload,
         R = (),
-        NodeId = u64,
         Node = RaftMember,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = SnapshotFile,
-        AsyncRuntime = openraft::TokioRuntime,
 );
 
+/// The types that the catalog and the partitions have in common.
+pub(crate) trait RaftTypes:
+    openraft::RaftTypeConfig<NodeId = u64, Term = u64, LeaderId = LeaderId, Vote = Vote>
+{
+}
+
+impl<Types> RaftTypes for Types where
+    Types: openraft::RaftTypeConfig<NodeId = u64, Term = u64, LeaderId = LeaderId, Vote = Vote>
+{
+}
+
 /// The Raft core of one node.
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, MachineAdapter>;
+/// A term and a node, compared in that order. Unlike in standard Raft, a term can have several leaders.
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 /// A log entry.
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
+pub(crate) type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<LogPayload, Membership>>;
 /// The position of a log entry together with the leader that wrote it.
-pub(crate) type LogId = openraft::LogId<u64>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
 /// A vote for a leader in a term.
-pub(crate) type Vote = openraft::Vote<u64>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
 /// A Raft core's published state.
-pub(crate) type Metrics = openraft::RaftMetrics<u64, RaftMember>;
+pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+/// The part of [`Metrics`] that does not describe the log.
+pub(crate) type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
+/// Watches [`Metrics`] or [`ServerMetrics`].
+pub(crate) type MetricsWatch<T> = WatchReceiverOf<TypeConfig, T>;
 /// Voters and learners.
 pub(crate) type Membership = openraft::Membership<u64, RaftMember>;
 /// Membership and the entry that set it.
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, RaftMember>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 /// Describes a snapshot.
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, RaftMember>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 /// A snapshot's metadata and file.
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotFile>;
+
+/// The lowest vote.
+pub(crate) const NO_VOTE: Vote = Vote { leader_id: LeaderId { term: 0, node_id: 0 }, committed: false };
 
 /// The commands of one log entry. Shared, so that the entry kept in memory, the one being sent to a peer and the one
 /// being applied are the same bytes.
@@ -48,6 +67,12 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) struct LogPayload(pub(crate) Arc<CommandBatch>);
 
 impl fmt::Debug for LogPayload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for LogPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let commands: usize = self.0.groups.iter().map(|group| group.commands.len()).sum();
         write!(f, "Payload({commands} commands)")
@@ -66,9 +91,37 @@ pub(crate) struct RaftMember {
 }
 
 /// A complete snapshot file in the snapshot directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
+    /// The ID in the file's header. A receiver rejects a snapshot that was announced with another.
+    pub(crate) snapshot_id: String,
+}
+
+/// Waits until the metrics satisfy `wanted`. Returns `None` if the core ends first.
+pub(crate) async fn until_metrics(raft: &Raft, mut wanted: impl FnMut(&Metrics) -> bool) -> Option<Metrics> {
+    let mut metrics = raft.metrics();
+    loop {
+        if let Some(seen) = Some(metrics.borrow_and_update()).filter(|seen| wanted(seen)) {
+            return Some(seen.clone());
+        }
+        metrics.changed().await.ok()?;
+    }
+}
+
+/// Waits until the role, vote, leader or members differ from `seen`. Returns `None` if the core ends first. The watch
+/// itself changes with every append that a follower accepts.
+pub(crate) async fn until_server_change(
+    metrics: &mut MetricsWatch<ServerMetrics>,
+    seen: &ServerMetrics,
+) -> Option<ServerMetrics> {
+    let key = |it: &ServerMetrics| (it.state, it.vote, it.current_leader, *it.membership_config.log_id());
+    loop {
+        if let Some(now) = Some(metrics.borrow_and_update()).filter(|now| key(now) != key(seen)) {
+            return Some(now.clone());
+        }
+        metrics.changed().await.ok()?;
+    }
 }
 
 /// Converts a range of log indices to `(start, end)`, where `end` is exclusive.

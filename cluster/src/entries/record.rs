@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use prost::Message;
 
 use crate::entries::command::CommandBatch;
-use crate::entries::raft::{Entry, LogId, LogPayload, Membership, RaftMember, StoredMembership, Vote};
+use crate::entries::raft::{
+    Entry, LeaderId, LogId, LogPayload, Membership, RaftMember, StoredMembership, Vote,
+};
 
 /// The format of every record this version writes; also the newest it reads.
 pub(crate) const RECORD_FORMAT: u8 = 1;
@@ -210,7 +212,7 @@ impl From<&LogId> for LogIdRecord {
 
 impl From<LogIdRecord> for LogId {
     fn from(record: LogIdRecord) -> LogId {
-        LogId::new(CommittedLeaderId::new(record.term, record.leader_id), record.index)
+        LogId::new(LeaderId { term: record.term, node_id: record.leader_id }, record.index)
     }
 }
 
@@ -258,10 +260,7 @@ impl TryFrom<MembershipRecord> for Membership {
             record.peers.into_iter().map(|peer| (peer.node_id, RaftMember::from(peer))).collect();
         let voters: Vec<BTreeSet<u64>> =
             record.voters.into_iter().map(|set| set.node_ids.into_iter().collect()).collect();
-        if let Some(id) = voters.iter().flatten().find(|id| !peers.contains_key(id)) {
-            return Err(RecordError::UnknownVoter(*id));
-        }
-        Ok(Membership::new(voters, peers))
+        Membership::new(voters, peers).map_err(|missing| RecordError::UnknownVoter(missing.node_id))
     }
 }
 

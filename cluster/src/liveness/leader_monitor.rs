@@ -1,7 +1,8 @@
 //! Judges the catalog's leader by the outcome of lease renewals.
 //!
-//! Raft heartbeats are misleading in both directions. They stop during every long fsync of a leader that is no worse
-//! than its followers, and they continue from a leader that is very slow or accepts no connections.
+//! Raft heartbeats are misleading in both directions. They stop while a leader that is no worse than its followers
+//! fsyncs a vote or a purge (release 0.11.0: any entry), and they continue from a leader that is very slow or accepts
+//! no connections.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const FAILURES_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct LeaderMonitor {
-    leader: Vote,
+    leader: Option<Vote>,
     disk: OutlierDetector,
     /// The time of the last response, if it reported a slow fsync.
     syncing_at: Option<Instant>,
@@ -27,8 +28,8 @@ pub(super) struct LeaderMonitor {
 
 impl LeaderMonitor {
     fn follow(&mut self, leader: Vote) {
-        if self.leader != leader {
-            *self = LeaderMonitor { leader, ..LeaderMonitor::default() };
+        if self.leader != Some(leader) {
+            *self = LeaderMonitor { leader: Some(leader), ..LeaderMonitor::default() };
         }
     }
 
@@ -55,8 +56,8 @@ impl LeaderMonitor {
     pub(super) fn health(&self, now: Instant) -> LeaderHealth {
         let is_unreachable = self.failures >= FAILURES_MIN
             && self.failing_since.is_some_and(|since| now - since >= UNFIT_AFTER);
-        if is_unreachable || self.disk.is_unfit() {
-            LeaderHealth::Unfit(self.leader.leader_id.node_id)
+        if let Some(leader) = self.leader.filter(|_| is_unreachable || self.disk.is_unfit()) {
+            LeaderHealth::Unfit(leader.leader_id.node_id)
         } else if self.syncing_at.is_some_and(|at| now - at < RESPONSE_LIFETIME) {
             LeaderHealth::Syncing
         } else {

@@ -35,6 +35,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rand::Rng;
 use rookery_background::task;
@@ -45,7 +46,7 @@ use tokio::time::timeout;
 
 use crate::entries::command::{EvictNode, EvictionReason, SystemChange};
 use crate::entries::nodes::LeaseTime;
-use crate::entries::raft::{LogId, Raft, RaftMember, StoredMembership, Vote};
+use crate::entries::raft::{LogId, MetricsWatch, Raft, ServerMetrics, StoredMembership, Vote};
 use crate::interface::error::ProposeError;
 use crate::interface::events::{ClusterEventKind, ClusterEvents};
 use crate::interface::formats::{Formats, Release};
@@ -74,8 +75,6 @@ const VERSION_BYTES_MAX: usize = 64;
 /// Commits a node table change through the current leader, and returns its log index.
 pub(crate) type Propose =
     Arc<dyn Fn(SystemChange) -> BoxFuture<Result<u64, ProposeError>> + Send + Sync + 'static>;
-
-type ServerMetrics = openraft::metrics::RaftServerMetrics<u64, RaftMember>;
 
 /// Maintains this node's lease, and grants leases while this node is the leader. Clones share their state.
 #[derive(Clone)]
@@ -115,10 +114,10 @@ enum LivenessCore {
 #[derive(Clone)]
 struct Running {
     number: u64,
-    /// The term of the leadership that the core resumed from disk, if any.
+    /// The term in which the core already led when these tasks started, if any.
     resumed: Option<u64>,
     log: LogStore,
-    metrics: watch::Receiver<ServerMetrics>,
+    metrics: MetricsWatch<ServerMetrics>,
     propose: Propose,
 }
 
@@ -373,7 +372,7 @@ impl Inner {
 
     /// The membership, and when this process saw it first. Called with the grants locked.
     fn see_membership(&self, running: &Running) -> (Arc<StoredMembership>, u64) {
-        let membership = Arc::clone(&running.metrics.borrow().membership_config);
+        let membership = Arc::clone(&running.metrics.borrow_watched().membership_config);
         let mut seen = self.membership.lock();
         let log_id = *membership.log_id();
         let since = seen.filter(|(known, _)| *known == log_id).map_or_else(now_ns, |(_, since)| since);
@@ -429,7 +428,7 @@ impl Inner {
 impl Running {
     /// The current term, if both the metrics and the stored vote show this node as the leader.
     fn leads(&self, own_id: u64) -> Option<u64> {
-        let is_leader = self.metrics.borrow().state.is_leader();
+        let is_leader = self.metrics.borrow_watched().state.is_leader();
         let vote = self.log.vote().filter(|vote| is_leader && vote.committed);
         vote.filter(|vote| vote.leader_id.node_id == own_id).map(|vote| vote.leader_id.term)
     }

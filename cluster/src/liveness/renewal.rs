@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{RenewLeaseRequest, RenewLeaseResponse};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Inner, LivenessControl, Running, ServerMetrics};
+use crate::entries::raft::until_server_change;
 use crate::entries::raft::{Membership, Vote};
 use crate::interface::events::ClusterEventKind;
 use crate::interface::lease::now_ns;
@@ -102,11 +104,8 @@ pub(super) async fn run(
         loop {
             tokio::select! {
                 () = &mut asked_again => break,
-                changed = metrics.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    let now = metrics.borrow_and_update().clone();
+                changed = until_server_change(&mut metrics, &seen) => {
+                    let Some(now) = changed else { return };
                     note(&inner, &seen, &now);
                     seen = now;
                     break;
@@ -318,7 +317,7 @@ mod tests {
     fn membership(voters: &[&[u64]], nodes: &[u64]) -> Membership {
         let member = |id: &u64| (*id, RaftMember { name: format!("n{id}"), ..RaftMember::default() });
         let voters = voters.iter().map(|set| set.iter().copied().collect()).collect();
-        Membership::new(voters, nodes.iter().map(member).collect::<BTreeMap<_, _>>())
+        Membership::new(voters, nodes.iter().map(member).collect::<BTreeMap<_, _>>()).unwrap()
     }
 
     #[test]

@@ -1,26 +1,24 @@
-//! Adapts the application's [`crate::Replica`] to openraft's state machine interface.
+//! Applies the log to the application's [`crate::Replica`].
 //!
 //! [`Machine`] lives as long as the node and survives a storage failure, so reads continue and no replay is needed
 //! afterwards. Each Raft core accesses it through a [`StateMachine`] handle, which is invalidated when a new core takes
 //! over.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::entries::command::{CommandBatch, CommandGroup, EvictionReason, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
 use crate::entries::nodes::ProcessId;
-use crate::entries::raft::{
-    Entry, LogId, RaftMember, Snapshot, SnapshotFile, SnapshotMeta, StorageError, StoredMembership,
-    TypeConfig,
-};
+use crate::entries::raft::{Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership};
+use crate::entries::raft_machine::{CatalogMachine, MachineAdapter, SnapshotWrite};
 use crate::entries::record::{self, LogIdRecord, MembershipRecord, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::formats::WrittenFormat;
@@ -150,10 +148,10 @@ impl Machine {
     }
 
     /// The handle for a new Raft core. The previous core's handle is refused from now on.
-    pub(crate) fn next_generation(self: &Arc<Self>) -> StateMachine {
+    pub(crate) fn next_generation(self: &Arc<Self>) -> MachineAdapter {
         let mut state = self.state.lock();
         state.generation += 1;
-        StateMachine { machine: Arc::clone(self), generation: state.generation }
+        MachineAdapter(Arc::new(StateMachine { machine: Arc::clone(self), generation: state.generation }))
     }
 
     /// Restores the state from a verified snapshot. `generation` identifies the requesting Raft core, and is `None`
@@ -196,17 +194,15 @@ impl Machine {
         Ok(())
     }
 
-    fn apply(&self, generation: u64, entries: Vec<Entry>) -> Result<(), ApplyError> {
-        for entry in entries {
-            let log_id = entry.log_id;
-            let ApplyOutcome { answered, nodes } = self.apply_entry(generation, entry)?;
-            if let Some((nodes, change)) = nodes {
-                self.applied.nodes_changed(log_id.index, &nodes, change);
-            }
-            self.applied.advance(Some(log_id));
-            for (first_sequence, responses) in answered {
-                self.pending.complete(first_sequence, responses);
-            }
+    fn apply(&self, generation: u64, entry: Entry) -> Result<(), ApplyError> {
+        let log_id = entry.log_id;
+        let ApplyOutcome { answered, nodes } = self.apply_entry(generation, entry)?;
+        if let Some((nodes, change)) = nodes {
+            self.applied.nodes_changed(log_id.index, &nodes, change);
+        }
+        self.applied.advance(Some(log_id));
+        for (first_sequence, responses) in answered {
+            self.pending.complete(first_sequence, responses);
         }
         Ok(())
     }
@@ -397,63 +393,37 @@ const UNKNOWN: ProposeError =
     ProposeError::Unavailable { reason: UnavailableReason::StorageFailed, outcome: CommandOutcome::Unknown };
 
 /// One Raft core's handle to the machine.
-pub(crate) struct StateMachine {
+struct StateMachine {
     machine: Arc<Machine>,
     generation: u64,
 }
 
-impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotBuilder = SnapshotBuilder;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+impl CatalogMachine for StateMachine {
+    fn applied_state(&self) -> (Option<LogId>, StoredMembership) {
         let state = self.machine.state.lock();
-        Ok((state.last_applied, state.membership.clone()))
+        (state.last_applied, state.membership.clone())
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let count = entries.len();
-        self.machine
-            .apply(self.generation, entries)
-            .map_err(|error| StorageIOError::write_state_machine(AnyError::new(&error)))?;
-        Ok(vec![(); count])
+    fn apply(&self, entry: Entry) -> io::Result<()> {
+        self.machine.apply(self.generation, entry).map_err(io::Error::other)
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (header, view, bytes) = self.machine.freeze();
-        SnapshotBuilder {
-            machine: Arc::clone(&self.machine),
-            bytes,
-            frozen: Mutex::new(Some((header, view))),
-        }
-    }
-
-    /// Snapshots of other nodes are received without openraft, see [`crate::storage::snapshot::arriving`].
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        Ok(Box::new(SnapshotFile { path: std::path::PathBuf::new() }))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
-        let (machine, generation) = (Arc::clone(&self.machine), self.generation);
-        let meta_for_task = meta.clone();
-        let installed =
-            tokio::task::spawn_blocking(move || machine.install(generation, &meta_for_task, &snapshot));
-        let result = installed.await.unwrap_or_else(|panic| Err(panic.to_string()));
-        result.map_err(|reason| {
-            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::error(reason)).into()
+    fn begin_snapshot(&self) -> SnapshotWrite {
+        let machine = Arc::clone(&self.machine);
+        let (header, view, bytes) = machine.freeze();
+        Box::new(move || {
+            let snapshot = machine.local_member().snapshots.build(header, view.as_ref()).ok()?;
+            machine.snapshot_bytes.fetch_max(bytes, Ordering::Relaxed);
+            Some(snapshot)
         })
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        Ok(self.machine.local_member().snapshots.current())
+    fn install_snapshot(&self, meta: &SnapshotMeta, file: &SnapshotFile) -> io::Result<()> {
+        self.machine.install(self.generation, meta, file).map_err(io::Error::other)
+    }
+
+    fn current_snapshot(&self) -> Option<Snapshot> {
+        self.machine.local_member().snapshots.current()
     }
 }
 
@@ -484,35 +454,5 @@ impl Machine {
             .verify(&path)
             .map_err(|rule| ClusterStartError::SnapshotInvalid { path: path.clone(), rule })?;
         self.restore(&verified, None).map_err(|source| ClusterStartError::Restore { path, source })
-    }
-}
-
-/// A frozen view that is about to be written.
-pub(crate) struct SnapshotBuilder {
-    machine: Arc<Machine>,
-    /// Applied bytes when the view was taken.
-    bytes: u64,
-    /// The mutex only makes the builder `Sync`, as openraft requires.
-    frozen: Mutex<Option<(SnapshotHeader, Box<dyn SnapshotView>)>>,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    /// A write failure must not stop the Raft core. The core then gets the previous snapshot, which it ignores, and the
-    /// supervisor retries later.
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let machine = Arc::clone(&self.machine);
-        let frozen = self.frozen.lock().take();
-        let bytes = self.bytes;
-        let built = tokio::task::spawn_blocking(move || {
-            let (header, view) = frozen?;
-            let snapshot = machine.local_member().snapshots.build(header, view.as_ref()).ok()?;
-            machine.snapshot_bytes.fetch_max(bytes, Ordering::Relaxed);
-            Some(snapshot)
-        });
-        let built = built.await.ok().flatten().or_else(|| self.machine.local_member().snapshots.current());
-        Ok(built.unwrap_or_else(|| Snapshot {
-            meta: openraft::SnapshotMeta::<u64, RaftMember>::default(),
-            snapshot: Box::new(SnapshotFile { path: std::path::PathBuf::new() }),
-        }))
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::dial::Dialer;
@@ -58,7 +59,7 @@ impl AddressDiscovery {
                 continue;
             }
             let missing = self.search().await;
-            let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+            let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
             // A search takes seconds, so a leader may have been elected meanwhile.
             if !self.leader_contact.needs_leader(&self.raft) || has_majority(membership.voter_ids(), &missing)
             {

@@ -5,17 +5,19 @@
 //! begins by retiring the node's ID.
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, ServerState};
+use openraft::ChangeMembers;
+use openraft::errors::{ClientWriteError, RaftError};
 use rookery_proto::rookery::cluster::v1::{JoinRequest, JoinResponse, SetAddress};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use super::raft_view::{is_joint, is_leader, is_leading, members, voters, wait_for};
 use super::rules::{ChangeRefusal, MembershipSituation, Warning, check_rejoin_name, check_rename};
 use super::{MembershipContext, fencing};
 use crate::consensus::leader_contact::lost_quorum;
@@ -23,8 +25,7 @@ use crate::entries::command::{
     AdmitNode, CommandBatch, RemoveNode, SetFormat, SetLease, SystemChange, SystemCommand, milliseconds,
 };
 use crate::entries::nodes::Nodes;
-use crate::entries::raft::Metrics;
-use crate::entries::raft::{LogPayload, Raft, RaftMember};
+use crate::entries::raft::{LogPayload, Metrics, Raft, RaftMember, TypeConfig, until_metrics};
 use crate::interface::formats::{FORMAT_OF_LEASES, Formats, MemberFormats};
 use crate::interface::node_names::{node_label, node_name};
 use crate::interface::options::{LEASE_RANGE, RemovalLoss};
@@ -59,8 +60,8 @@ pub(crate) enum ChangeError {
     Unavailable(String),
 }
 
-impl From<RaftError<u64, ClientWriteError<u64, RaftMember>>> for ChangeError {
-    fn from(error: RaftError<u64, ClientWriteError<u64, RaftMember>>) -> ChangeError {
+impl From<RaftError<TypeConfig, ClientWriteError<TypeConfig>>> for ChangeError {
+    fn from(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
         ChangeError::Unconfirmed(error.to_string())
     }
 }
@@ -144,7 +145,7 @@ impl Changer {
     pub(crate) fn peers(&self) -> BTreeMap<u64, RaftMember> {
         let Ok(raft) = self.raft() else { return BTreeMap::new() };
         let nodes = self.nodes();
-        let mut peers = members(&raft.metrics().borrow());
+        let mut peers = members(&raft.metrics().borrow_watched());
         peers.retain(|node_id, _| !nodes.is_removed(*node_id));
         peers
     }
@@ -218,7 +219,7 @@ impl Changer {
                 "a member has a new name or address"
             );
             let changed = ChangeMembers::SetNodes(BTreeMap::from([(node_id, peer)]));
-            leading.raft.change_membership(changed, true).await?;
+            change_members(&leading.raft, changed).await?;
             renamed
         })
         .await
@@ -286,7 +287,7 @@ impl Changer {
     /// Whether [`Self::reconcile`] would find anything to do.
     pub(crate) fn needs_reconciling(&self, wanted: usize) -> bool {
         let Ok(raft) = self.raft() else { return false };
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         let situation = self.situation(&metrics);
         let removed = members(&metrics).keys().any(|node_id| situation.removed.contains(node_id));
         is_leading(&metrics) && (removed || is_joint(&metrics) || situation.next_promotion(wanted).is_some())
@@ -329,7 +330,7 @@ impl Changer {
                 "admitting a new node"
             );
             let added = ChangeMembers::SetNodes(BTreeMap::from([(node_id, peer)]));
-            leading.raft.change_membership(added, true).await?;
+            change_members(&leading.raft, added).await?;
             self.admission(node_id, certificate)
         })
         .await
@@ -405,7 +406,7 @@ impl Changer {
     async fn promote_now(&self, leading: &Leading, node_id: u64) -> Result<(), ChangeError> {
         tracing::info!(node_id, node_name = node_name(node_id), "promoting a learner to voter");
         let added = ChangeMembers::AddVoterIds(BTreeSet::from([node_id]));
-        leading.raft.change_membership(added, true).await?;
+        change_members(&leading.raft, added).await?;
         let voters = self.final_voters(&leading.raft).await?;
         if voters.contains(&node_id) { Ok(()) } else { Err(unconfirmed("the node is not a voter")) }
     }
@@ -422,26 +423,26 @@ impl Changer {
         let raft = &leading.raft;
         fencing::evict_when_fenced(node_id, raft, &self.channels, &self.applied);
         if leading.situation.voters.contains(&node_id) {
-            raft.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node_id])), true).await?;
+            change_members(raft, ChangeMembers::RemoveVoters(BTreeSet::from([node_id]))).await?;
             if self.final_voters(raft).await?.contains(&node_id) {
                 return Err(unconfirmed("the node is still a voter"));
             }
         }
-        raft.change_membership(ChangeMembers::RemoveNodes(BTreeSet::from([node_id])), true).await?;
-        let is_gone = !members(&raft.metrics().borrow()).contains_key(&node_id);
+        change_members(raft, ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await?;
+        let is_gone = !members(&raft.metrics().borrow_watched()).contains_key(&node_id);
         if is_gone { Ok(()) } else { Err(unconfirmed("the node is still a member")) }
     }
 
     /// The voters, after completing a joint configuration if there is one.
     async fn final_voters(&self, raft: &Raft) -> Result<BTreeSet<u64>, ChangeError> {
         let joint = {
-            let metrics = raft.metrics().borrow().clone();
+            let metrics = raft.metrics().borrow_watched().clone();
             is_joint(&metrics).then(|| voters(&metrics))
         };
         if let Some(last) = joint {
-            raft.change_membership(ChangeMembers::ReplaceAllVoters(last), true).await?;
+            change_members(raft, ChangeMembers::ReplaceAllVoters(last)).await?;
         }
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         if is_joint(&metrics) {
             return Err(unconfirmed("the change of voters is still in progress"));
         }
@@ -491,7 +492,7 @@ impl Changer {
             return Err(ChangeError::Unavailable("the leader has no quorum of voters".to_owned()));
         }
         self.final_voters(&raft).await?;
-        let seen = raft.metrics().borrow().clone();
+        let seen = raft.metrics().borrow_watched().clone();
         Ok(Leading { raft, situation: self.situation(&seen), peers: members(&seen) })
     }
 
@@ -541,15 +542,11 @@ impl Leading {
     }
 }
 
-/// Waits until the Raft metrics satisfy `wanted`. Returns `None` on timeout or if the core stops.
-pub(super) async fn wait_for(
-    raft: &Raft,
-    limit: Duration,
-    wanted: impl FnMut(&Metrics) -> bool + Send,
-) -> Option<Metrics> {
-    let mut metrics = raft.metrics();
-    let seen = timeout(limit, async { metrics.wait_for(wanted).await.ok().map(|seen| seen.clone()) }).await;
-    seen.ok().flatten()
+/// Commits a change, and waits until the metrics show it. A voter that the change removes becomes a learner.
+async fn change_members(raft: &Raft, change: ChangeMembers<u64, RaftMember>) -> Result<(), ChangeError> {
+    let written = Some(raft.change_membership(change, true).await?.log_id);
+    until_metrics(raft, |seen| *seen.membership_config.log_id() >= written).await;
+    Ok(())
 }
 
 /// Rejects a joining node that cannot write the cluster's data format.
@@ -570,26 +567,4 @@ fn has_run(nodes: &Nodes, node_id: u64) -> bool {
 
 pub(super) fn unconfirmed(reason: &str) -> ChangeError {
     ChangeError::Unconfirmed(reason.to_owned())
-}
-
-fn is_leader(metrics: &Metrics) -> bool {
-    metrics.state == ServerState::Leader
-}
-
-/// Whether the node leads and has applied an entry of its own term, and so everything committed before.
-pub(super) fn is_leading(metrics: &Metrics) -> bool {
-    is_leader(metrics) && metrics.last_applied.is_some_and(|id| id.leader_id.term == metrics.current_term)
-}
-
-fn is_joint(metrics: &Metrics) -> bool {
-    metrics.membership_config.membership().get_joint_config().len() > 1
-}
-
-/// The voters; in a joint configuration, the new set.
-pub(super) fn voters(metrics: &Metrics) -> BTreeSet<u64> {
-    metrics.membership_config.membership().get_joint_config().last().cloned().unwrap_or_default()
-}
-
-pub(super) fn members(metrics: &Metrics) -> BTreeMap<u64, RaftMember> {
-    metrics.membership_config.membership().nodes().map(|(id, peer)| (*id, peer.clone())).collect()
 }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_background::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -39,7 +40,8 @@ impl MembershipModule {
             let contact = &elections.leader_contact;
             let is_cut_off = !contact.is_recent() && contact.needs_leader(raft);
             // If a clone has taken the leader's address, heartbeats still succeed, but lease requests reach the clone.
-            let is_fenced_leader = !lease.is_valid() && raft.metrics().borrow().state == ServerState::Leader;
+            let is_fenced_leader =
+                !lease.is_valid() && raft.metrics().borrow_watched().state == ServerState::Leader;
             let is_due =
                 is_cut_off || is_fenced_leader || next_check.is_some_and(|due| due <= Instant::now());
             let was_abandoned_since = abandoned_since.take();
@@ -47,7 +49,7 @@ impl MembershipModule {
                 continue;
             }
             next_check = Some(Instant::now() + backoff.next_delay());
-            let stored = raft.metrics().borrow().membership_config.clone();
+            let stored = raft.metrics().borrow_watched().membership_config.clone();
             match self.find_holder(&stored, PROBE_WAIT).await {
                 AddressHolder::ThisProcess => next_check = None,
                 AddressHolder::Duplicate(duplicate) => return duplicate,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_background::Backoff;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -67,7 +68,7 @@ impl ForeignClusterWatch {
     }
 
     fn may_be_in_wrong_cluster(&self) -> bool {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         metrics.membership_config.membership().nodes().nth(1).is_none()
             || self.leader_contact.needs_leader(&self.raft)
     }

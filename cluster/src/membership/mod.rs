@@ -5,9 +5,10 @@
 //! with the join secret ([`proof`]).
 //!
 //! On a member, [`service`] forwards change requests to the leader, which checks the [`rules`] and performs them
-//! ([`change`], [`transfer`], [`fencing`]). The [`controller`] makes the automatic changes. [`address_discovery`] finds
-//! members after all addresses have changed, and [`foreign_clusters`] detects `join` addresses of another cluster.
-//! A copy of a data directory does not start while its [`original`] runs, or else [`duplicate_watch`] ends it.
+//! ([`change`], [`transfer`], [`fencing`]) with a [`raft_view`]. The [`controller`] makes the automatic changes.
+//! [`address_discovery`] finds members after all addresses have changed, and [`foreign_clusters`] detects `join`
+//! addresses of another cluster. A copy of a data directory does not start while its [`original`] runs, or else
+//! [`duplicate_watch`] ends it.
 
 mod address_discovery;
 mod bootstrap;
@@ -21,6 +22,7 @@ mod introduction;
 mod obtain;
 mod original;
 mod proof;
+mod raft_view;
 mod rules;
 mod service;
 mod transfer;

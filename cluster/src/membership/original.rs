@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use openraft::StoredMembership;
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::membership_client::MembershipClient;
 use rookery_proto::rookery::cluster::v1::{IdentifyRequest, LocateRequest, LocateResponse};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 use super::MembershipModule;
 use super::change::Changer;
 use super::dial::Dialer;
-use crate::entries::raft::RaftMember;
+use crate::entries::raft::{RaftMember, StoredMembership};
 use crate::interface::error::DuplicateNode;
 use crate::transport::Channels;
 use crate::transport::dial::connect_to;
@@ -52,10 +52,7 @@ pub(super) enum AddressHolder {
 
 impl MembershipModule {
     /// Fails if another process runs as this node.
-    pub(crate) async fn refuse_copy(
-        &self,
-        stored: &StoredMembership<u64, RaftMember>,
-    ) -> Result<(), DuplicateNode> {
+    pub(crate) async fn refuse_copy(&self, stored: &StoredMembership) -> Result<(), DuplicateNode> {
         let begun = Instant::now();
         let holder = self.find_holder(stored, RESTART_WAIT).await;
         tracing::debug!(
@@ -70,11 +67,7 @@ impl MembershipModule {
 
     /// Probes the recorded address, directly and through other members, for at most `wait`. A node with a new address
     /// also probes its `join` addresses, and waits longer for an address that accepts the connection.
-    pub(super) async fn find_holder(
-        &self,
-        stored: &StoredMembership<u64, RaftMember>,
-        wait: Duration,
-    ) -> AddressHolder {
+    pub(super) async fn find_holder(&self, stored: &StoredMembership, wait: Duration) -> AddressHolder {
         let (node_id, membership) = (self.router.changer().node_id(), stored.membership());
         let Some(recorded) = membership.get_node(&node_id) else { return AddressHolder::Unknown };
         // The copy of a single node is a separate cluster, which harms nobody.
@@ -93,7 +86,8 @@ impl MembershipModule {
             probes.push(timeout_at(now + direct_wait, self.probe(place, recorded).boxed()));
         }
         let own_index = stored.log_id().map_or(0, |id| id.index);
-        let mut witnesses: Vec<u64> = membership.voter_ids().chain(membership.learner_ids()).collect();
+        let mut witnesses: Vec<u64> =
+            membership.voter_ids().chain(membership.non_write_voter_ids()).collect();
         witnesses.retain(|witness| *witness != node_id);
         for witness in witnesses.into_iter().take(WITNESSES_MAX) {
             let Some(member) = membership.get_node(&witness) else { continue };
@@ -162,7 +156,7 @@ impl Changer {
     /// Dials a member at its recorded address on that member's behalf.
     pub(super) async fn locate(&self, node_id: u64) -> Result<LocateResponse, Status> {
         let raft = self.raft().map_err(|error| Status::unavailable(error.to_string()))?;
-        let stored = raft.metrics().borrow().membership_config.clone();
+        let stored = raft.metrics().borrow_watched().membership_config.clone();
         let member = stored.membership().get_node(&node_id);
         let address = member.ok_or_else(|| Status::not_found("the caller is not a member"))?.address.clone();
         let instance = timeout(PROBE_WAIT, instance_at(&self.channels, node_id, &address)).await;

@@ -1,8 +1,8 @@
 //! Transfers leadership without waiting for an election timeout.
 //!
-//! openraft 0.9 has no leadership transfer. Voters reject vote requests during the current leader's lease, so the
-//! successor must end that lease first. It relies on the rule that a node adopts a later term's vote from any append,
-//! and then stops following the old leader.
+//! Voters reject vote requests while they hear a leader, so the successor must first release them from it. A node
+//! adopts a later term's vote from any append, and then stops following the old leader. openraft's own transfer needs
+//! an RPC that release 0.11.0 lacks.
 //!
 //! The successor sends an empty append whose previous entry exists on no node, so the response is a conflict and no log
 //! changes. The vote in it is uncommitted, so it only advances the term. A normal election follows, with the usual log
@@ -13,12 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::membership_client::MembershipClient;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, LogId, TakeOverRequest, VoteId};
 use tokio::time::timeout;
 
-use super::change::{ChangeError, Changer, unconfirmed, voters, wait_for};
+use super::change::{ChangeError, Changer, unconfirmed};
+use super::raft_view::{voters, wait_for};
 use super::rules::{ChangeRefusal, PROMOTION_LAG_MAX};
 use crate::entries::command::CommandBatch;
 use crate::entries::raft::Metrics;
@@ -68,7 +70,7 @@ impl Changer {
         let raft = self.raft()?;
         let wanted = request.last_log_id.map_or(0, |id| id.index);
         let refused = |reason: &str| Err(ChangeError::Unavailable(reason.to_owned()));
-        let seen = raft.metrics().borrow().clone();
+        let seen = raft.metrics().borrow_watched().clone();
         if seen.current_leader != Some(from) || seen.current_term != request.term {
             return refused("the caller is not the leader of this term");
         }
@@ -84,7 +86,7 @@ impl Changer {
             None => return refused("the rest of the log has not arrived"),
         }
         self.end_term(&raft, request.term).await;
-        raft.trigger().elect().await.map_err(|fatal| ChangeError::Unavailable(fatal.to_string()))
+        raft.trigger().elect(false).await.map_err(|fatal| ChangeError::Unavailable(fatal.to_string()))
     }
 
     /// Whether a node with the certificate for `node_id` responds.
@@ -105,7 +107,7 @@ impl Changer {
             previous: Some(nowhere),
             ..AppendEntriesRequest::default()
         };
-        let voters = voters(&raft.metrics().borrow());
+        let voters = voters(&raft.metrics().borrow_watched());
         let others = voters.into_iter().filter(|node_id| *node_id != self.node_id());
         let tell = |node_id| {
             let (channel, request) = (self.channels.channel(node_id, Purpose::Raft), request.clone());
@@ -133,7 +135,7 @@ async fn caught_up(
     };
     let Some(seen) = wait_for(raft, CATCH_UP, |seen| lag(seen).is_some_and(|lag| lag <= lag_max)).await
     else {
-        return Err(match lag(&raft.metrics().borrow()) {
+        return Err(match lag(&raft.metrics().borrow_watched()) {
             Some(lag) => ChangeRefusal::LagTooLarge { node_id, lag }.into(),
             None => ChangeRefusal::LagUnknown(node_id).into(),
         });
@@ -154,7 +156,7 @@ async fn until_leader(raft: &Raft, node_id: u64) -> Result<(), ChangeError> {
     if wait_for(raft, ELECTION, |seen| seen.current_leader == Some(node_id)).await.is_some() {
         return Ok(());
     }
-    Err(ChangeError::Unavailable(match raft.metrics().borrow().current_leader {
+    Err(ChangeError::Unavailable(match raft.metrics().borrow_watched().current_leader {
         Some(other) => {
             format!("{} was not elected; {} is the leader", node_label(node_id), node_label(other))
         }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::{ServerState, StoredMembership};
-use tokio::sync::watch;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
 
 use crate::consensus::config::config;
+use crate::consensus::purge::LogPurges;
 use crate::consensus::raft_client::RaftClients;
 use crate::entries::nodes::FOUNDER_NODE_ID;
-use crate::entries::raft::{Metrics, Raft, RaftMember};
+use crate::entries::raft::{Metrics, Raft, RaftMember, StoredMembership, until_metrics};
+use crate::entries::raft_machine::MachineAdapter;
 use crate::interface::error::ClusterStartError;
-use crate::machine::state_machine::StateMachine;
 use crate::node::shared::SharedNode;
 use crate::node::tasks::{self, NodeTasks};
 use crate::storage::log_store::LogStore;
@@ -22,6 +23,7 @@ use crate::storage::log_store::LogStore;
 pub(crate) struct Generation {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
+    pub(crate) purges: LogPurges,
     /// Distinguishes the cores of one process.
     pub(crate) number: u64,
     tasks: NodeTasks,
@@ -41,7 +43,8 @@ impl Generation {
         let (log, machine) = opening.await.unwrap_or_else(|panic| {
             Err(ClusterStartError::Log { path: shared.log_path(), reason: panic.to_string() })
         })?;
-        let raft = match start_raft(shared, &log, machine).await {
+        let purges = LogPurges::default();
+        let raft = match start_raft(shared, &log, machine, purges.clone()).await {
             Ok(raft) => raft,
             Err(error) => {
                 close_log(&log).await;
@@ -50,7 +53,7 @@ impl Generation {
         };
         let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
         match begin(shared, &raft, &log, number).await {
-            Ok(tasks) => Ok(Generation { raft, log, number, tasks }),
+            Ok(tasks) => Ok(Generation { raft, log, purges, number, tasks }),
             Err(error) => {
                 shared.detach();
                 stop_raft(&raft, &log).await;
@@ -69,15 +72,11 @@ impl Generation {
         drop(self.tasks);
         stop_raft(&self.raft, &self.log).await;
     }
-
-    pub(crate) fn metrics(&self) -> watch::Receiver<Metrics> {
-        self.raft.metrics()
-    }
 }
 
 /// Opens the log that continues the newest snapshot. The replica holds that snapshot's state or a later one. Blocks on
 /// disk.
-fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), ClusterStartError> {
+fn open_storage(shared: &SharedNode) -> Result<(LogStore, MachineAdapter), ClusterStartError> {
     let machine = shared.machine.next_generation();
     shared.machine.catch_up()?;
     let snapshots = Arc::clone(&shared.local_member().snapshots);
@@ -96,13 +95,14 @@ fn open_storage(shared: &SharedNode) -> Result<(LogStore, StateMachine), Cluster
 async fn start_raft(
     shared: &Arc<SharedNode>,
     log: &LogStore,
-    machine: StateMachine,
+    machine: MachineAdapter,
+    purges: LogPurges,
 ) -> Result<Raft, ClusterStartError> {
     check_history(shared, log)?;
     let config = config(&shared.local_member().cluster_id)?;
     let node_id = shared.local_member().node_id;
     shared.elections.history.begin(log, node_id).await.map_err(raft_error)?;
-    let clients = RaftClients { channels: shared.channels.clone() };
+    let clients = RaftClients { channels: shared.channels.clone(), purges };
     let raft = Raft::new(node_id, Arc::new(config), clients, log.clone(), machine).await;
     let raft = raft.map_err(raft_error)?;
     if node_id == FOUNDER_NODE_ID && !raft.is_initialized().await.map_err(raft_error)? {
@@ -138,11 +138,11 @@ async fn begin(
     shared.attach(raft, number);
     let is_only_voter = voters == BTreeSet::from([shared.local_member().node_id]);
     if is_only_voter {
-        if raft.metrics().borrow().state != ServerState::Leader {
+        if raft.metrics().borrow_watched().state != ServerState::Leader {
             // A sole voter can elect itself immediately. If its disk was rolled back, however, learners may have seen
             // higher terms.
             let has_learners =
-                raft.metrics().borrow().membership_config.membership().nodes().nth(1).is_some();
+                raft.metrics().borrow_watched().membership_config.membership().nodes().nth(1).is_some();
             match has_learners {
                 true => {
                     shared
@@ -151,7 +151,7 @@ async fn begin(
                         .campaign_beyond(shared.elections.history.position().1, Duration::ZERO)
                         .await
                 }
-                false => raft.trigger().elect().await.map_err(raft_error)?,
+                false => raft.trigger().elect(false).await.map_err(raft_error)?,
             }
         }
         until_serving(raft).await?;
@@ -182,7 +182,6 @@ fn check_history(shared: &SharedNode, log: &LogStore) -> Result<(), ClusterStart
 
 /// Waits until this node leads and the replica has applied everything that the log held.
 async fn until_serving(raft: &Raft) -> Result<(), ClusterStartError> {
-    let mut metrics = raft.metrics();
     let serving = |metrics: &Metrics| {
         let applied = metrics.last_applied.map(|id| id.index);
         metrics.running_state.is_err()
@@ -190,12 +189,12 @@ async fn until_serving(raft: &Raft) -> Result<(), ClusterStartError> {
     };
     let stopped = |reason: String| ClusterStartError::Raft { reason };
     let seen =
-        metrics.wait_for(serving).await.map_err(|_closed| stopped("the Raft core stopped".to_owned()))?;
+        until_metrics(raft, serving).await.ok_or_else(|| stopped("the Raft core stopped".to_owned()))?;
     seen.running_state.as_ref().map_err(|fatal| stopped(fatal.to_string())).copied()
 }
 
 async fn stop_raft(raft: &Raft, log: &LogStore) {
-    if let Err(error) = raft.shutdown().await {
+    if let Err(error) = raft.try_shutdown().await {
         tracing::error!(%error, "the Raft core did not stop cleanly");
     }
     close_log(log).await;

@@ -25,6 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::change_request::Change;
@@ -132,7 +133,7 @@ impl<R: Replica> ClusterNode<R> {
         let mut status = self.shared.view.status.borrow().clone();
         let raft = self.shared.raft.borrow().clone();
         if let Some(raft) = raft {
-            view::renew_indexes(&mut status, &raft.metrics().borrow());
+            view::renew_indexes(&mut status, &raft.metrics().borrow_watched());
         }
         status
     }

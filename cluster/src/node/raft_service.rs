@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::stream::{self, BoxStream};
 use openraft::ServerState;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1 as proto;
 use rookery_proto::rookery::cluster::v1::raft_server;
 use rookery_proto::transport::ConnectionInfo;
@@ -15,8 +16,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::ballot::WAIT_MAX;
 use crate::consensus::snapshot_intake::{Receiver, SnapshotIntake};
-use crate::consensus::{ElectionContext, history};
-use crate::entries::convert;
+use crate::consensus::{ElectionContext, assumptions, history};
+use crate::entries::convert::{self, AppendResponse};
 use crate::entries::raft::{LogId, Raft, TypeConfig, Vote};
 use crate::interface::health::HANGING_SYNC;
 use crate::interface::options::WINDOW_ENTRIES;
@@ -69,22 +70,23 @@ impl RaftService {
     ) -> Result<proto::AppendEntriesResponse, Status> {
         let request = convert::append_request(request).map_err(|error| invalid(&error))?;
         self.admit(from, &request.vote)?;
-        // The leader's retries would pile up in the unbounded queue of the blocked core.
+        // Entries would pile up in memory, and heartbeats would let this node count toward the leader's quorum.
         if self.elections.history.sync_latency().pending >= HANGING_SYNC {
             return Err(Status::unavailable("an fsync of this node's log is hanging"));
         }
         // No leader has term 0, so this is a probe. A core without a vote would take it for a leader's message.
         if request.vote.leader_id.term == 0 {
-            let vote = self.raft()?.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
-            return Ok(convert::append_response_message(&AppendEntriesResponse::HigherVote(vote)));
+            let vote =
+                self.raft()?.with_raft_state(|state| *state.vote_ref()).await.map_err(|_| stopped())?;
+            return Ok(convert::append_response_message(&AppendResponse::HigherVote(vote)));
         }
         self.refuse_contradiction(&request)?;
         let (of_leader, proof) = (request.vote.is_committed(), history::verified_index(&request));
-        let answer = self.raft()?.append_entries(request).await.map_err(stopped)?;
-        if of_leader && !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        let answer = assumptions::append(&self.raft()?, request).await.ok_or_else(stopped)?;
+        if of_leader && !matches!(answer, AppendResponse::HigherVote(_)) {
             self.elections.leader_contact.note();
         }
-        if let (Some(committed), AppendEntriesResponse::Success) = (proof, &answer) {
+        if let (Some(committed), AppendResponse::Success) = (proof, &answer) {
             self.elections.history.mark_verified(committed);
         }
         Ok(convert::append_response_message(&answer))
@@ -136,8 +138,8 @@ fn invalid(error: &convert::ConvertError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(error.to_string())
+fn stopped() -> Status {
+    Status::unavailable("the Raft core has stopped")
 }
 
 impl raft_server::Raft for RaftService {
@@ -173,7 +175,8 @@ impl raft_server::Raft for RaftService {
         request: Request<proto::VoteRequest>,
     ) -> Result<Response<proto::VoteResponse>, Status> {
         let from = authenticated(&request)?;
-        let request = convert::vote_request(request.into_inner()).map_err(|error| invalid(&error))?;
+        let request =
+            convert::vote_request::<TypeConfig>(request.into_inner()).map_err(|error| invalid(&error))?;
         own_vote(from, &request.vote)?;
         let raft = self.raft()?;
         // A pre-vote; see `ballot`.
@@ -189,7 +192,7 @@ impl raft_server::Raft for RaftService {
                 "this node has just started and is waiting for the other voters, which may have a longer log",
             ));
         }
-        let answer = raft.vote(request).await.map_err(stopped)?;
+        let answer = assumptions::vote(&raft, request).await.ok_or_else(stopped)?;
         let unproven = !self.elections.history.is_log_verified();
         Ok(Response::new(proto::VoteResponse { unproven, ..convert::vote_response_message(&answer) }))
     }
@@ -223,7 +226,7 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<Self::ProposeStream>, Status> {
         let from = authenticated(&request)?;
         let raft = self.raft()?;
-        if raft.metrics().borrow().state != ServerState::Leader {
+        if raft.metrics().borrow_watched().state != ServerState::Leader {
             return Err(Status::failed_precondition("this node is not the leader"));
         }
         let (guard, merger) = (Arc::clone(&self.guard), self.merger.clone());

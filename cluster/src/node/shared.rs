@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -95,7 +96,7 @@ impl SharedNode {
 
     /// Connects a running Raft core to the peer transport. The status is published later, when commands are accepted.
     pub(crate) fn attach(&self, raft: &Raft, number: u64) {
-        self.publish_reach(raft, number, &raft.metrics().borrow());
+        self.publish_reach(raft, number, &raft.metrics().borrow_watched());
         self.raft.send_replace(Some(raft.clone()));
     }
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_background::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
+use crate::entries::raft::until_server_change;
 use crate::interface::error::{ClusterStartError, ProposeError, UnavailableReason};
 use crate::interface::formats::FORMAT_OF_SEGMENT_LOG;
 use crate::interface::status::NodeState;
@@ -210,8 +212,9 @@ async fn watch_generation(
     generation: &Generation,
     requests: &mut mpsc::Receiver<SupervisorRequest>,
 ) -> GenerationEnd {
-    let mut metrics = generation.metrics();
+    let mut metrics = generation.raft.metrics();
     let mut server_metrics = generation.raft.server_metrics();
+    let mut server = server_metrics.borrow_and_update().clone();
     // The applied entry at the previous read of the metrics, and whether `server_metrics` has changed since.
     let (mut last_applied, mut has_server_changed) = (None, false);
     let mut nodes = shared.machine.watch_nodes();
@@ -241,7 +244,7 @@ async fn watch_generation(
         permit_conversion(shared, generation);
         let (log, now) = (measure_log(shared, generation), Instant::now());
         if let Some(index) = purges.next_purge(&log, &shared.options, now) {
-            trigger_purge(generation, index).await;
+            generation.purges.request(&generation.raft, index).await;
         }
         if log.is_snapshot_due(&shared.options) && now >= snapshot_not_before && shared.guard.check().is_ok()
         {
@@ -252,7 +255,9 @@ async fn watch_generation(
                 return GenerationEnd::Failed("the Raft core ended".to_owned());
             },
             () = sleep(METRICS_INTERVAL), if is_polling => {}
-            _ = server_metrics.changed(), if is_polling => { has_server_changed = true; }
+            Some(changed) = until_server_change(&mut server_metrics, &server), if is_polling => {
+                (server, has_server_changed) = (changed, true);
+            }
             _ = nodes.changed() => {}
             _ = verified.changed() => {}
             // The sender lives in `shared`.
@@ -289,8 +294,8 @@ async fn watch_generation(
 fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements {
     let position = |index: Option<u64>| index.map_or(0, |index| index + 1);
     let snapshots = &shared.local_member().snapshots;
-    let metrics = generation.metrics();
-    let metrics = metrics.borrow();
+    let metrics = generation.raft.metrics();
+    let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
     LogMeasurements {
         applied_position: position(shared.machine.applied_index()),
@@ -304,12 +309,6 @@ fn measure_log(shared: &SharedNode, generation: &Generation) -> LogMeasurements 
         total_bytes: shared.guard.total_bytes(),
         has_peers: membership.nodes().nth(1).is_some(),
         voter_rank: membership.voter_ids().filter(|voter| *voter < metrics.id).count() as u64,
-    }
-}
-
-async fn trigger_purge(generation: &Generation, index: u64) {
-    if let Err(fatal) = generation.raft.trigger().purge_log(index).await {
-        tracing::debug!(%fatal, "cannot purge the log: the Raft core has stopped");
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::consensus::ElectionContext;
 use crate::consensus::election::ElectionGuard;
-use crate::entries::raft::Raft;
+use crate::entries::raft::{Raft, until_metrics};
 use crate::interface::error::ClusterStartError;
 use crate::interface::lease::LeaseState;
 use crate::interface::peer::MemberRole;
@@ -195,13 +195,13 @@ async fn step_aside(shared: Arc<SharedNode>) {
 /// Waits until this node serves or its Raft core stops. With peers the wait is limited: an unreachable learner can
 /// block registration, and the application must start so that it can report the reason.
 async fn until_serving(shared: &SharedNode, raft: &Raft) -> Result<(), ClusterStartError> {
-    let (mut state, mut metrics) = (shared.machine.applied().lease.state(), raft.metrics());
+    let mut state = shared.machine.applied().lease.state();
     let wait_max = if shared.peer_settings.is_some() { SERVE_MAX } else { Duration::MAX };
     tokio::select! {
         () = tokio::time::sleep(wait_max) => Ok(()),
         // The sender lives in `shared`, so this cannot fail.
         _serving = state.wait_for(|state| matches!(state, LeaseState::Serving { .. })) => Ok(()),
-        _ended = metrics.wait_for(|metrics| metrics.running_state.is_err()) => {
+        _ended = until_metrics(raft, |metrics| metrics.running_state.is_err()) => {
             Err(ClusterStartError::Raft { reason: "the Raft core stopped".to_owned() })
         }
     }

@@ -5,27 +5,30 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
-use openraft::storage::RaftStateMachine;
-use openraft::{EmptyNode, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use futures::{Stream, TryStreamExt as _};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EmptyNode, EntryPayload, RaftSnapshotBuilder};
 use prost::Message as _;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{self as pb, ReplicaRecord};
 use tokio::sync::{mpsc, oneshot};
 
 use super::environment::Scan;
-use super::raft::{self, ReplicaEntry, ReplicaSnapshotMeta, ReplicaTypes, StoredMembers};
+use super::log::ReplicaLog;
+use super::raft::{self, ReplicaEntry, ReplicaSnapshot, ReplicaSnapshotMeta, ReplicaTypes, StoredMembers};
 use super::records;
 use crate::consensus::config::LARGE_APPEND_BYTES;
-use crate::entries::convert;
-use crate::entries::raft::{LogId, StorageError, Vote};
+use crate::consensus::purge::LogPurges;
+use crate::entries::convert::{self, AppendResponse};
+use crate::entries::raft::{LogId, Vote};
 
-/// Delay after a failed RPC, which openraft would otherwise retry immediately.
+/// Delay after a failed RPC.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) type ReplicaRaft = openraft::Raft<ReplicaTypes, ReplicaMachine>;
 
 /// Receives a snapshot and the random ID of its transfer.
 pub(super) type SnapshotAnswer = oneshot::Sender<(ReplicaRecord, Scan, u64)>;
@@ -53,6 +56,8 @@ pub(super) enum ReplicaEvent {
     Install(ReplicaRecord, oneshot::Sender<()>),
     /// The core has installed or rejected the snapshot, and replies with this vote.
     Offered(Option<Vote>),
+    /// The core has refused or discarded an entry that was proposed under this vote.
+    WriteFailed(Vote),
     /// A membership change has succeeded or failed.
     Changed,
 }
@@ -88,13 +93,17 @@ impl ReplicaSender {
     }
 }
 
-/// Calls one other replica.
+/// Creates the clients of one Raft core.
+pub(super) struct ReplicaClients {
+    pub(super) events: ReplicaSender,
+    pub(super) purges: LogPurges,
+}
+
+/// Calls one other replica. The host fails the calls that will get no response.
 pub(super) struct ReplicaClient {
     events: ReplicaSender,
+    purges: LogPurges,
     target: u64,
-    /// The append in flight. openraft times out and retries after a fixed interval. The retry waits for the original
-    /// response; otherwise a follower with a slow disk or link would receive the same entries forever.
-    append: Option<SentAppend>,
     /// The last entry that the follower has confirmed to this client.
     matched: Option<LogId>,
     /// A new leader searches for the end of the follower's log with appends, most of which the follower already has.
@@ -102,28 +111,17 @@ pub(super) struct ReplicaClient {
     is_probing: bool,
 }
 
-struct SentAppend {
-    previous: Option<LogId>,
-    last: LogId,
-    answer: oneshot::Receiver<Body>,
-    /// The append itself, while `answer` belongs to its probe.
-    withheld: Option<pb::PartitionAppend>,
-    follows_probe: bool,
-}
-
-type CallError = RPCError<u64, EmptyNode, RaftError<u64>>;
-
-impl RaftNetworkFactory<ReplicaTypes> for ReplicaSender {
+impl RaftNetworkFactory<ReplicaTypes> for ReplicaClients {
     type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> ReplicaClient {
-        ReplicaClient { events: self.clone(), target, append: None, matched: None, is_probing: true }
+        let (events, purges) = (self.events.clone(), self.purges.clone());
+        ReplicaClient { events, purges, target, matched: None, is_probing: true }
     }
 }
 
-async fn unanswered() -> NetworkError {
-    tokio::time::sleep(RETRY_DELAY).await;
-    NetworkError::new(&io::Error::other("the replica does not answer"))
+fn unanswered() -> Unreachable<ReplicaTypes> {
+    Unreachable::new(&io::Error::other("the replica does not answer"))
 }
 
 impl ReplicaClient {
@@ -131,8 +129,14 @@ impl ReplicaClient {
         self.events.ask(|answer| ReplicaEvent::Call(self.target, body, answer))
     }
 
-    fn send_append(&self, request: &AppendEntriesRequest<ReplicaTypes>, last: LogId) -> SentAppend {
-        let previous = request.prev_log_id;
+    async fn call_append(&self, append: pb::PartitionAppend) -> Option<AppendResponse> {
+        match self.call(Body::Append(append)).await.ok()? {
+            Body::Appended(response) => convert::append_response(response).ok(),
+            _ => None,
+        }
+    }
+
+    async fn send_append(&mut self, request: &AppendEntriesRequest<ReplicaTypes>) -> Option<AppendResponse> {
         let empty = |after: Option<LogId>| pb::PartitionAppend {
             vote: Some(convert::vote_message(&request.vote)),
             previous: after.as_ref().map(convert::log_id_message),
@@ -140,33 +144,17 @@ impl ReplicaClient {
             entries: Vec::new(),
         };
         let entries = request.entries.iter().map(raft::entry_message).collect();
-        let append = pb::PartitionAppend { entries, ..empty(previous) };
+        let append = pb::PartitionAppend { entries, ..empty(request.prev_log_id) };
         let is_probed = self.is_probing && append.encoded_len() > LARGE_APPEND_BYTES.get();
-        let (sent, withheld) = if is_probed { (empty(Some(last)), Some(append)) } else { (append, None) };
-        SentAppend { previous, last, answer: self.call(Body::Append(sent)), withheld, follows_probe: false }
-    }
-
-    /// Waits for the response to the append in flight. Cancel-safe.
-    async fn append_response(&mut self) -> Option<AppendEntriesResponse<u64>> {
-        loop {
-            let response = match (&mut self.append.as_mut()?.answer).await {
-                Ok(Body::Appended(response)) => convert::append_response(response).ok(),
-                _ => None,
-            };
-            let sent = self.append.take()?;
-            match (response?, sent.withheld) {
-                (AppendEntriesResponse::Conflict, Some(append)) => {
-                    let answer = self.call(Body::Append(append));
-                    self.append = Some(SentAppend { answer, withheld: None, follows_probe: true, ..sent });
-                }
-                (AppendEntriesResponse::Success, _) => {
-                    self.is_probing &= !sent.follows_probe;
-                    self.matched = Some(sent.last);
-                    return Some(AppendEntriesResponse::PartialSuccess(self.matched));
-                }
-                (response, _) => return Some(response),
+        if is_probed {
+            let response = self.call_append(empty(request.last_log_id())).await?;
+            if response != AppendResponse::Conflict {
+                return Some(response);
             }
         }
+        let response = self.call_append(append).await?;
+        self.is_probing &= !(is_probed && response == AppendResponse::Success);
+        Some(response)
     }
 
     /// Sends the current state, which is at least as new as the snapshot openraft asked for. Returns the receiver's
@@ -197,51 +185,54 @@ impl ReplicaClient {
     }
 }
 
-impl RaftNetwork<ReplicaTypes> for ReplicaClient {
+impl RaftNetworkV2<ReplicaTypes> for ReplicaClient {
+    type SnapshotData = ReplicaRecord;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<ReplicaTypes>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+    ) -> Result<AppendResult<ReplicaTypes>, RPCError<ReplicaTypes>> {
         // An empty append only carries the commit index, which the next append or node heartbeat delivers anyway.
         // But openraft takes a success as proof that the follower has the previous entry, so that must be known.
-        let previous = request.prev_log_id;
-        let unconfirmed = previous.filter(|_| previous > self.matched);
-        let Some(last) = request.entries.last().map(|entry| entry.log_id).or(unconfirmed) else {
-            return Ok(AppendEntriesResponse::Success);
-        };
-        let sent = self.append.take().filter(|sent| sent.previous == previous && sent.last <= last);
-        self.append = Some(sent.unwrap_or_else(|| self.send_append(&request, last)));
-        match self.append_response().await {
-            Some(response) => Ok(response),
-            None => Err(unanswered().await.into()),
+        if request.entries.is_empty() && request.prev_log_id <= self.matched {
+            return Ok(Ok(request.prev_log_id));
         }
+        let response =
+            self.purges.clone().unless_purged(&request, self.send_append(&request)).await.flatten();
+        let result =
+            response.and_then(|response| response.into_result(&request).ok()).ok_or_else(unanswered)?;
+        self.matched = result.as_ref().ok().copied().flatten();
+        Ok(result)
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<ReplicaTypes>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, CallError> {
+    ) -> Result<VoteResponse<ReplicaTypes>, RPCError<ReplicaTypes>> {
         match self.call(Body::Vote(convert::vote_request_message(&request))).await {
             Ok(Body::Voted(answer)) if let Ok(answer) = convert::vote_response(answer) => Ok(answer),
-            // openraft logs every failed RPC as an error, and a rejection has the same effect on the election.
-            _ => Ok(VoteResponse { vote: request.vote, vote_granted: false, last_log_id: None }),
+            _ => Err(unanswered().into()),
         }
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        _snapshot: Snapshot<ReplicaTypes>,
+        _snapshot: ReplicaSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<ReplicaTypes, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<ReplicaTypes>, StreamingError<ReplicaTypes>> {
         match select(Box::pin(self.send_snapshot(vote)), Box::pin(cancel)).await {
             Either::Left((Some(vote), _)) => Ok(SnapshotResponse::new(vote)),
-            Either::Left((None, _)) => Err(unanswered().await.into()),
+            Either::Left((None, _)) => Err(unanswered().into()),
             Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
         }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }
 }
 
@@ -249,55 +240,64 @@ impl RaftNetwork<ReplicaTypes> for ReplicaClient {
 #[derive(Clone)]
 pub(super) struct ReplicaMachine {
     events: ReplicaSender,
+    log: ReplicaLog,
     applied: ReplicaSnapshotMeta,
     snapshot: ReplicaSnapshotMeta,
 }
 
 impl ReplicaMachine {
-    pub(super) fn new(events: ReplicaSender, record: &ReplicaRecord) -> ReplicaMachine {
+    pub(super) fn new(events: ReplicaSender, log: ReplicaLog, record: &ReplicaRecord) -> ReplicaMachine {
         let applied = raft::snapshot_meta(record);
-        ReplicaMachine { events, snapshot: applied.clone(), applied }
+        ReplicaMachine { events, log, snapshot: applied.clone(), applied }
     }
 
-    fn snapshot(&self) -> Snapshot<ReplicaTypes> {
-        Snapshot { meta: self.snapshot.clone(), snapshot: Box::default() }
+    fn snapshot(&self) -> ReplicaSnapshot {
+        ReplicaSnapshot { meta: self.snapshot.clone(), snapshot: ReplicaRecord::default() }
     }
-}
-
-fn closed(_gone: oneshot::error::RecvError) -> StorageError {
-    StorageIOError::write_state_machine(&io::Error::other("the replica was closed")).into()
 }
 
 impl RaftSnapshotBuilder<ReplicaTypes> for ReplicaMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<ReplicaTypes>, StorageError> {
+    type SnapshotData = ReplicaRecord;
+
+    async fn build_snapshot(&mut self) -> io::Result<ReplicaSnapshot> {
         Ok(self.snapshot())
     }
 }
 
 impl RaftStateMachine<ReplicaTypes> for ReplicaMachine {
+    type SnapshotData = ReplicaRecord;
     type SnapshotBuilder = ReplicaMachine;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembers), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembers)> {
         Ok((self.applied.last_log_id, self.applied.last_membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
+    /// Waits until the entries are fsynced. openraft would apply an entry as soon as other replicas have committed it,
+    /// but an applied entry leaves the log's cache, and a checkpoint must not get ahead of the log.
+    async fn apply<Entries>(&mut self, entries: Entries) -> io::Result<()>
     where
-        I: IntoIterator<Item = ReplicaEntry> + Send,
-        I::IntoIter: Send,
+        Entries: Stream<Item = io::Result<EntryResponder<ReplicaTypes>>> + Unpin + Send,
     {
-        let entries: Vec<ReplicaEntry> = entries.into_iter().collect();
+        let (entries, responders): (Vec<ReplicaEntry>, Vec<_>) = entries.try_collect().await?;
         for entry in &entries {
             self.applied.last_log_id = Some(entry.log_id);
             if let EntryPayload::Membership(members) = &entry.payload {
                 self.applied.last_membership = StoredMembers::new(Some(entry.log_id), members.clone());
             }
         }
-        let responses = vec![(); entries.len()];
+        if let Some(last) = self.applied.last_log_id {
+            tokio::select! {
+                biased;
+                () = self.log.until_synced(last.index) => {}
+                // A failed write closes the storage.
+                () = self.events.events.closed() => {}
+            }
+        }
         // openraft would log an error whenever a replica is closed with entries to apply. Reporting success is safe:
         // only the host triggers snapshots and purges, and it ignores the events of a closed core.
         let _closed = self.events.ask(|done| ReplicaEvent::Apply(entries, done)).await;
-        Ok(responses)
+        responders.into_iter().flatten().for_each(|responder| responder.send(()));
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> ReplicaMachine {
@@ -305,61 +305,18 @@ impl RaftStateMachine<ReplicaTypes> for ReplicaMachine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<ReplicaRecord>, StorageError> {
-        Ok(Box::default())
-    }
-
     async fn install_snapshot(
         &mut self,
         meta: &ReplicaSnapshotMeta,
-        record: Box<ReplicaRecord>,
-    ) -> Result<(), StorageError> {
+        record: ReplicaRecord,
+    ) -> io::Result<()> {
         self.applied = meta.clone();
         self.snapshot = meta.clone();
-        self.events.ask(|done| ReplicaEvent::Install(*record, done)).await.map_err(closed)
+        let installed = self.events.ask(|done| ReplicaEvent::Install(record, done)).await;
+        installed.map_err(|_gone| io::Error::other("the replica was closed"))
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<ReplicaTypes>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<ReplicaSnapshot>> {
         Ok(self.snapshot.last_log_id.map(|_| self.snapshot()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A graceful stop logged "the replica was closed" as an error.
-    #[tokio::test]
-    async fn a_closed_replica_skips_entries_but_installs_no_snapshot() {
-        let sender = ReplicaSender { partition: 0, serial: 0, events: mpsc::unbounded_channel().0 };
-        let mut machine = ReplicaMachine::new(sender, &ReplicaRecord::default());
-        let entry = ReplicaEntry { log_id: LogId::default(), payload: EntryPayload::Blank };
-        assert_eq!(machine.apply([entry]).await.unwrap().len(), 1);
-        machine.install_snapshot(&ReplicaSnapshotMeta::default(), Box::default()).await.unwrap_err();
-    }
-
-    /// Every empty append succeeded locally, so a follower could count as matching without having been asked.
-    #[tokio::test(start_paused = true)]
-    async fn an_empty_append_is_skipped_only_after_the_follower_has_confirmed_its_position() {
-        let (events, mut calls) = mpsc::unbounded_channel();
-        let mut client =
-            ReplicaSender { partition: 0, serial: 0, events }.new_client(2, &EmptyNode::new()).await;
-        tokio::spawn(async move {
-            for response in [AppendEntriesResponse::Conflict, AppendEntriesResponse::Success] {
-                let Some((_, _, ReplicaEvent::Call(_, _, answer))) = calls.recv().await else { return };
-                answer.send(Body::Appended(convert::append_response_message(&response))).unwrap();
-            }
-        });
-        let vote = Vote::new_committed(1, 1);
-        let prev_log_id = Some(LogId::new(vote.leader_id, 5));
-        for expected in [
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::PartialSuccess(prev_log_id),
-            AppendEntriesResponse::Success,
-        ] {
-            let request =
-                AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
-            assert_eq!(client.append_entries(request, RPCOption::new(RETRY_DELAY)).await.unwrap(), expected);
-        }
     }
 }

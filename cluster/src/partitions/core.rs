@@ -6,20 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
-use rookery_proto::rookery::cluster::v1::{FrameItem, ReplicaRecord};
+use rookery_proto::rookery::cluster::v1::{EntryCommands, FrameItem, ReplicaRecord};
 use tokio::task::JoinSet;
 
-use super::adapters::{CallingReplica, ReplicaEvent, ReplicaMachine, ReplicaSender};
+use super::adapters::{
+    CallingReplica, ReplicaClients, ReplicaEvent, ReplicaMachine, ReplicaRaft, ReplicaSender,
+};
 use super::disk_room::{self, DiskPressure, DiskShortfall};
 use super::environment::{Tree, damaged};
 use super::log::{ReplicaLog, SharedLog};
 use super::owner::{PartitionLayout, PartitionOwner, ReplicaSet, node_of};
 use super::peers::PartitionPeers;
-use super::raft::{self, ReplicaRaft};
+use super::raft;
 use super::records::{self, MachineRecords, REPLICA};
-use crate::consensus::assumptions::{self, bare_vote};
+use crate::consensus::assumptions;
+use crate::consensus::purge::LogPurges;
 use crate::entries::convert;
 use crate::entries::raft::{LogId, Vote};
 
@@ -61,6 +65,7 @@ pub(super) struct ReplicaCore {
     pub(super) damage: Option<String>,
     /// False after the state machine has failed to open, apply or save. Entries are then logged, but not applied.
     pub(super) has_machine: bool,
+    purges: LogPurges,
     /// Pending calls to the core. Aborted with the replica, because openraft logs an error for each call that outlives
     /// its core.
     calls: Mutex<JoinSet<()>>,
@@ -78,10 +83,11 @@ impl ReplicaCore {
         let saved = record.applied.map(convert::log_id);
         let sender = events.clone();
         let log = log.attach(replica, saved, Arc::new(move || sender.send(ReplicaEvent::Logged)))?;
-        let machine = ReplicaMachine::new(events.clone(), &record);
+        let machine = ReplicaMachine::new(events.clone(), log.clone(), &record);
+        let purges = LogPurges::default();
+        let clients = ReplicaClients { events: events.clone(), purges: purges.clone() };
         // Construction awaits only the log and the state machine, and neither returns `Pending`.
-        let raft =
-            ReplicaRaft::new(replica, raft::config(), events.clone(), log.clone(), machine).now_or_never();
+        let raft = ReplicaRaft::new(replica, raft::config(), clients, log.clone(), machine).now_or_never();
         let raft = raft.ok_or(io::ErrorKind::WouldBlock)?.map_err(io::Error::other)?;
         let partition = events.partition;
         let tree = Arc::clone(tree);
@@ -98,6 +104,7 @@ impl ReplicaCore {
             saved,
             damage: None,
             has_machine: false,
+            purges,
             calls,
         })
     }
@@ -139,14 +146,14 @@ impl ReplicaCore {
 
     /// The voter sets: normally one, two during joint consensus, none on an empty replica.
     pub(super) fn voters(&self) -> Vec<BTreeSet<u64>> {
-        self.raft.metrics().borrow().membership_config.membership().get_joint_config().clone()
+        self.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 
     /// The reason why the core has stopped, if it has.
     pub(super) fn failure(&self) -> Option<String> {
-        let metrics = self.raft.metrics();
-        let fatal = metrics.borrow().running_state.as_ref().err().map(ToString::to_string);
-        fatal.or_else(|| metrics.has_changed().err().map(|_| "a Raft core has ended".to_owned()))
+        let mut metrics = self.raft.metrics();
+        let fatal = metrics.borrow_and_update().running_state.as_ref().err().map(ToString::to_string);
+        fatal.or_else(|| metrics.changed().now_or_never()?.err().map(|_| "a Raft core has ended".to_owned()))
     }
 
     pub(super) fn send(&self, peers: &mut PartitionPeers, to: u64, call: u64, body: Body) {
@@ -167,6 +174,21 @@ impl ReplicaCore {
         let mut calls = self.calls.lock();
         while calls.try_join_next().is_some() {}
         calls.spawn(work(self.raft.clone(), self.events.clone()));
+    }
+
+    /// Proposes an entry as the leader of `vote`. Entries reach the log in the order of the calls.
+    pub(super) fn write(&self, vote: Vote, commands: EntryCommands) {
+        self.spawn(|raft, events| async move {
+            if raft.client_write(commands.into()).await.is_err() {
+                events.send(ReplicaEvent::WriteFailed(vote));
+            }
+        });
+    }
+
+    /// Purges the log up to `index`. A follower that lacks these entries gets a snapshot.
+    pub(super) fn purge(&self, index: u64) {
+        let purges = self.purges.clone();
+        self.spawn(|raft, _| async move { purges.request(&raft, index).await });
     }
 
     /// Starts an election in the next term. Voters get `slack` of additional time to fsync their votes.
@@ -204,7 +226,7 @@ impl ReplicaCore {
             vote.leader_id.node_id, self.replica,
             "a leader would remain leader under its own vote"
         );
-        self.spawn(|raft, _| async move { drop(raft.append_entries(bare_vote(vote)).await) });
+        self.spawn(|raft, _| async move { _ = assumptions::adopt(&raft, vote).await });
     }
 }
 

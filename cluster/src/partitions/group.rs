@@ -2,9 +2,8 @@
 
 use std::io;
 
-use futures::FutureExt as _;
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{self as pb, Empty};
 
@@ -20,8 +19,8 @@ use super::records::{self, REPLICA};
 use super::replica_pause::ReplicaPause;
 use super::snapshot_receiver::SnapshotReceiver;
 use super::verify::Verifier;
-use crate::consensus::history;
-use crate::entries::convert;
+use crate::consensus::{assumptions, history};
+use crate::entries::convert::{self, AppendResponse};
 use crate::entries::raft::{LogId, Vote};
 use crate::interface::health::election_slack;
 
@@ -179,6 +178,12 @@ impl Group {
                 let _ended = done.send(());
             }
             ReplicaEvent::Offered(vote) => self.receiver.offered(&self.core, &mut host.peers, vote),
+            // The nodes resend their commands to the next leader.
+            ReplicaEvent::WriteFailed(vote) => {
+                if self.leadership.as_ref().is_some_and(|leadership| leadership.vote == vote) {
+                    self.step_down(host);
+                }
+            }
             ReplicaEvent::Changed => self.leadership.iter_mut().for_each(|it| it.is_changing = false),
         }
         Ok(())
@@ -243,7 +248,7 @@ impl Group {
             Body::Vote(request) => match convert::vote_request(request) {
                 Ok(request) if self.election.may_vote(&self.core, request.last_log_id, now) => {
                     self.core.spawn(|raft, events| async move {
-                        let Ok(answer) = raft.vote(request).await else { return };
+                        let Some(answer) = assumptions::vote(&raft, request).await else { return };
                         events.send(ReplicaEvent::Answer(
                             caller,
                             Body::Voted(convert::vote_response_message(&answer)),
@@ -302,8 +307,8 @@ impl Group {
         let leader_commit = append.leader_commit.map(convert::log_id);
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
         self.core.spawn(|raft, events| async move {
-            let Ok(answer) = raft.append_entries(request).await else { return };
-            if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            let Some(answer) = assumptions::append(&raft, request).await else { return };
+            if !matches!(answer, AppendResponse::HigherVote(_)) {
                 events.send(ReplicaEvent::Followed(vote.leader_id.node_id));
             }
             events.send(ReplicaEvent::Answer(
@@ -339,7 +344,7 @@ impl Group {
             leader_commit: committed,
         };
         self.core.spawn(|raft, events| async move {
-            let agrees = raft.append_entries(request).await.is_ok_and(|answer| answer.is_success());
+            let agrees = assumptions::append(&raft, request).await == Some(AppendResponse::Success);
             events.send(ReplicaEvent::Checked(lead, agrees));
         });
     }
@@ -401,7 +406,7 @@ impl Group {
         debug_assert!(self.flushed <= self.flushing, "the flushed index never decreases");
         if self.flushed != self.flushing {
             self.flushed = self.flushing;
-            drop(self.core.raft.trigger().snapshot().now_or_never());
+            self.core.spawn(|raft, _| async move { drop(raft.trigger().snapshot().await) });
         }
         self.receiver.flushed(&self.core);
     }
@@ -411,7 +416,7 @@ impl Group {
         let end = self.flushed.map_or(0, |flushed| flushed.index + 1);
         let end = if is_tight { end } else { end.min(self.needed_from) };
         if end > self.core.log.begin() {
-            drop(self.core.raft.trigger().purge_log(end - 1).now_or_never());
+            self.core.purge(end - 1);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::{ChangeMembers, EmptyNode};
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{CommandRun, EntryCommands, Lead};
@@ -64,7 +64,7 @@ fn run_bytes(run: &CommandRun) -> usize {
 /// The index of the first entry that each replica lacks.
 fn needed(core: &ReplicaCore) -> BTreeMap<u64, u64> {
     let metrics = core.raft.metrics();
-    let metrics = metrics.borrow();
+    let metrics = metrics.borrow_watched();
     let matched = metrics.replication.iter().flatten();
     matched.map(|(replica, matched)| (*replica, matched.map_or(0, |id| id.index + 1))).collect()
 }
@@ -144,8 +144,7 @@ impl Leadership {
             let placed = raft::point_message(core.placed.point).filter(|_| is_newer);
             let starts_digest = std::mem::take(&mut self.wants_digest);
             let commands = EntryCommands { term: self.vote.leader_id.term, runs, placed, starts_digest };
-            // If the core is no longer leader, the nodes resend their commands to the next leader.
-            drop(core.raft.client_write_ff(Arc::new(commands)).now_or_never());
+            core.write(self.vote, commands);
             self.waiting_bytes -= bytes;
             debug_assert!(
                 !self.waiting.is_empty() || self.waiting_bytes == 0,
@@ -277,7 +276,7 @@ impl Leadership {
             self.wants_entry = true;
             return;
         }
-        let stored = Arc::clone(&core.raft.metrics().borrow().membership_config);
+        let stored = Arc::clone(&core.raft.metrics().borrow_watched().membership_config);
         let is_committed = *stored.log_id() <= core.applied();
         if host.layout.point < acted_on || !is_committed {
             return;

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use openraft::Snapshot;
 use rookery_proto::rookery::cluster::v1::frame_item::Body;
 use rookery_proto::rookery::cluster::v1::{Empty, PieceTaken, ReplicaRecord, SnapshotPiece};
 
 use super::adapters::{CallingReplica, ReplicaEvent};
 use super::core::ReplicaCore;
 use super::peers::PartitionPeers;
-use super::raft;
+use super::raft::{self, ReplicaSnapshot};
 use super::records::{self, ARRIVING, MachineRecords, REPLICA, RecordChanges};
+use crate::consensus::assumptions;
 use crate::entries::convert;
 use crate::entries::raft::Vote;
 
@@ -116,10 +116,10 @@ impl SnapshotReceiver {
         arriving.stage = Stage::Offered;
         let vote = arriving.vote;
         let meta = raft::snapshot_meta(&arriving.record);
-        let snapshot = Snapshot { meta, snapshot: Box::new(arriving.record.clone()) };
+        let snapshot = ReplicaSnapshot { meta, snapshot: arriving.record.clone() };
         core.spawn(|raft, events| async move {
-            let answer = raft.install_full_snapshot(vote, snapshot).await;
-            events.send(ReplicaEvent::Offered(answer.ok().map(|answer| answer.vote)));
+            let answer = assumptions::install_snapshot(&raft, vote, snapshot).await;
+            events.send(ReplicaEvent::Offered(answer.ok()));
         });
     }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
-use openraft::error::ClientWriteError;
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
 use rookery_background::task;
 use rookery_proto::rookery::cluster::v1::NotLeader;
 use rookery_proto::rookery::cluster::v1::propose_response::Result as Verdict;
@@ -120,13 +121,15 @@ impl BatchMerger {
 
     async fn write(&self, raft: &Raft, batch: CommandBatch) -> AppendOutcome {
         let _open = self.pause.pass().await;
-        let sent = raft.client_write_ff(LogPayload(Arc::new(batch))).await;
+        let (responder, result) = ProgressResponder::complete_only();
+        let is_sent = raft.client_write_ff(LogPayload(Arc::new(batch)), Some(responder)).await.is_ok();
         async move {
-            Some(match sent.ok()?.await.ok()? {
+            Some(match is_sent.then_some(result)?.await.ok()? {
                 Ok(written) => Verdict::CommittedIndex(written.log_id.index),
-                Err(ClientWriteError::ForwardToLeader(forward)) => {
-                    Verdict::NotLeader(NotLeader { leader_id: forward.leader_id.unwrap_or_default() })
-                }
+                // The sender treats the outcome as unknown, and resends the batch, possibly to this node.
+                Err(
+                    ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
+                ) => Verdict::NotLeader(NotLeader { leader_id: forward.leader_id.unwrap_or_default() }),
                 Err(error) => Verdict::Refused(error.to_string()),
             })
         }

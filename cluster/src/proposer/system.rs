@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{ClientWriteError, RaftError};
 use rookery_proto::rookery::cluster::v1::ProposeRequest;
 use rookery_proto::rookery::cluster::v1::propose_response::Result as Verdict;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
@@ -102,9 +101,6 @@ async fn local(raft: &Raft, command: &SystemCommand) -> ProposeAttempt {
     let batch = CommandBatch { groups: Vec::new(), system: Some(command.clone()) };
     match raft.client_write(LogPayload(Arc::new(batch))).await {
         Ok(written) => ProposeAttempt::Committed(written.log_id.index),
-        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(_)) | RaftError::Fatal(_)) => {
-            ProposeAttempt::Unknown
-        }
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => ProposeAttempt::Unknown,
+        Err(_) => ProposeAttempt::Unknown,
     }
 }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::interface::options::WINDOW_ENTRIES;
 
-/// With this many batches in flight, another is sent only if it is full. openraft syncs the leader's entries one by
-/// one: a second keeps the disk busy, and more would only spread the same commands over more syncs.
+/// With this many batches in flight, another is sent only if it is full. A second batch keeps the disks busy,
+/// and more would only spread the same commands over more entries.
 const EAGER_ENTRIES: usize = 2;
 
 /// A command that waits longer than this times out.

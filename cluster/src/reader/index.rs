@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ServerState;
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::AppendEntriesRequest;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
@@ -17,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::shared_call::SharedCall;
-use crate::entries::convert;
+use crate::entries::convert::{self, AppendResponse};
 use crate::entries::raft::{LogId, Raft, Vote};
 use crate::storage::log_store::LogStore;
 use crate::transport::{Channels, Purpose};
@@ -91,7 +90,7 @@ impl Core {
                 && vote.committed
                 && vote.leader_id.node_id == node_id;
             let membership = state.membership_state.effective().membership().clone();
-            leads.then(|| (vote, state.committed, membership.get_joint_config().clone()))
+            leads.then(|| (vote, state.local_committed().copied(), membership.get_joint_config().clone()))
         });
         let (vote, committed, sets) = seen.await.ok().flatten().ok_or(NoIndex::NotLeader)?;
         let index = read_index(&vote, committed, self.begun_with, self.log.last());
@@ -165,7 +164,7 @@ async fn confirm(channels: &Channels, voter: u64, vote: &Vote) -> bool {
         AppendEntriesRequest { vote: Some(convert::vote_message(vote)), ..AppendEntriesRequest::default() };
     let answered = RaftClient::new(channel).append_entries(heartbeat).await;
     let answer = answered.ok().and_then(|answer| convert::append_response(answer.into_inner()).ok());
-    answer.is_some_and(|answer| !matches!(answer, AppendEntriesResponse::HigherVote(_)))
+    answer.is_some_and(|answer| !matches!(answer, AppendResponse::HigherVote(_)))
 }
 
 #[cfg(test)]
@@ -173,7 +172,7 @@ mod tests {
     use super::*;
 
     fn id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId { leader_id: openraft::CommittedLeaderId::new(term, 1), index })
+        Some(LogId::new(Vote::new(term, 1).leader_id, index))
     }
 
     #[test]

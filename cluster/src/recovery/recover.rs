@@ -14,12 +14,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::entries::command::{AdmitNode, CommandBatch, RemoveNode, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
-use crate::entries::raft::{Entry, LogId, LogPayload, Membership, RaftMember, Vote};
+use crate::entries::raft::{Entry, LeaderId, LogId, LogPayload, Membership, RaftMember, Vote};
 use crate::entries::record::stored_membership;
 use crate::interface::disk_space::StatvfsProbe;
 use crate::interface::error::ClusterStartError;
@@ -278,7 +278,7 @@ impl Plan {
             EntryPayload::Normal(LogPayload(Arc::new(batch)))
         };
         let peer = RaftMember { name: self.name.clone(), address: self.address.clone(), never_votes: false };
-        let alone = Membership::new(vec![[self.node_id].into()], BTreeMap::from([(self.node_id, peer)]));
+        let alone = Membership::from(BTreeMap::from([(self.node_id, peer)]));
         let mut payloads: Vec<_> =
             self.skipped_requests.iter().map(|request| system(admit(request, ""))).collect();
         payloads.push(system(admit(&self.request_id, &self.name)));
@@ -287,7 +287,7 @@ impl Plan {
         let entries: Vec<Entry> = (self.last_log_index + 1..)
             .zip(payloads)
             .map(|(index, payload)| Entry {
-                log_id: LogId::new(CommittedLeaderId::new(term, author), index),
+                log_id: LogId::new(LeaderId { term, node_id: author }, index),
                 payload,
             })
             .collect();
@@ -409,7 +409,6 @@ impl SnapshotView for Copied<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entries::raft::TypeConfig;
     use crate::entries::record::SnapshotHeader;
 
     const FORMER: &str = "former";
@@ -422,8 +421,8 @@ mod tests {
         }
     }
 
-    fn entry(index: u64, payload: EntryPayload<TypeConfig>) -> Entry {
-        Entry { log_id: LogId::new(CommittedLeaderId::new(3, 1), index), payload }
+    fn entry(index: u64, payload: EntryPayload<LogPayload, Membership>) -> Entry {
+        Entry { log_id: LogId::new(LeaderId { term: 3, node_id: 1 }, index), payload }
     }
 
     /// Creates the directory of node 2 in a cluster of nodes 1 to 3. It has a snapshot up to entry 4, followed by
@@ -436,8 +435,8 @@ mod tests {
         let guard = Arc::new(DiskGuard::new(Arc::new(StatvfsProbe), dir, Some(0)).unwrap());
         let peers = [1, 2, 3]
             .map(|node_id| (node_id, RaftMember { name: format!("n{node_id}"), ..RaftMember::default() }));
-        let membership = Membership::new(vec![[1, 2, 3].into()], BTreeMap::from(peers));
-        let log_id = LogId::new(CommittedLeaderId::new(3, 1), 4);
+        let membership = Membership::from(BTreeMap::from(peers));
+        let log_id = LogId::new(LeaderId { term: 3, node_id: 1 }, 4);
         let mut nodes = Nodes::default();
         for request in [b"two", b"tre"] {
             nodes.apply(1, &admit(request, ""));

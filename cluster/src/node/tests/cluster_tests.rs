@@ -156,18 +156,18 @@ async fn a_node_that_lags_gets_a_snapshot() {
         let covered = machines.node(node_id).snapshot_now().await.unwrap();
         let raft = machines.raft(node_id);
         until("a short log", || {
-            let purged = raft.metrics().borrow().purged.map(|id| id.index);
+            let purged = raft.metrics().borrow_watched().purged.map(|id| id.index);
             (purged >= Some(covered)).then_some(())
         })
         .await;
     }
-    let term = machines.raft(leader).metrics().borrow().current_term;
+    let term = machines.raft(leader).metrics().borrow_watched().current_term;
     // Longer than the election timeout.
     machines.restore_time = Duration::from_secs(4);
     machines.start(lagging).await;
     assert_eq!(machines.agreed(21).await.len(), 21);
     until("the snapshot of another node", || machines.node(lagging).status().borrow().snapshot_index).await;
-    let found = machines.raft(leader).metrics().borrow().clone();
+    let found = machines.raft(leader).metrics().borrow_watched().clone();
     assert_eq!((found.current_term, found.current_leader), (term, Some(leader)), "nobody asked for votes");
     with_timeout(machines.node(lagging).propose(command(lagging, 99, 16))).await.unwrap();
     machines.shutdown().await;
@@ -183,7 +183,7 @@ async fn a_node_starts_without_a_quorum_and_serves_what_it_knows() {
     machines.shutdown().await;
     machines.start(2).await;
     assert!(machines.journal(2).entries().len() >= 9, "what was known to be committed is applied");
-    let term = machines.raft(2).metrics().borrow().current_term;
+    let term = machines.raft(2).metrics().borrow_watched().current_term;
     let error = with_timeout(machines.node(2).propose(command(2, 1, 16))).await.unwrap_err();
     // A former leader that resumes its term would accept the command and then time out without a quorum.
     let is_expected = matches!(
@@ -191,7 +191,7 @@ async fn a_node_starts_without_a_quorum_and_serves_what_it_knows() {
         ProposeError::Unavailable { reason: UnavailableReason::NoLeader | UnavailableReason::TimedOut, .. }
     );
     assert!(is_expected, "{error}");
-    let metrics = machines.raft(2).metrics().borrow().clone();
+    let metrics = machines.raft(2).metrics().borrow_watched().clone();
     assert_eq!(metrics.current_term, term, "it asks for no votes that it cannot get");
     machines.start(3).await;
     machines.leader().await;

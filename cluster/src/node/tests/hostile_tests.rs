@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use openraft::async_runtime::WatchReceiver as _;
 use rookery_proto::rookery::cluster::v1::raft_client::RaftClient;
 use rookery_proto::rookery::cluster::v1::{AppendEntriesRequest, ProposeRequest, VoteId, VoteRequest};
 use tonic::Code;
@@ -80,7 +81,11 @@ async fn a_probe_changes_nothing_on_a_node_without_a_vote() {
     let channel = channel_to(&address, &certify(&founder, CLUSTER, 3), 2);
     assert_eq!(reports_removal(channel, 3).await, Some(false));
     let raft = joined.node.shared.raft.borrow().clone().unwrap();
-    assert_eq!(raft.with_raft_state(|state| *state.vote_ref()).await.unwrap(), Vote::default());
+    assert_eq!(
+        raft.with_raft_state(|state| *state.vote_ref()).await.unwrap(),
+        Vote::new(0, 2),
+        "the initial vote"
+    );
     joined.end().await;
 }
 
@@ -94,7 +99,7 @@ async fn a_node_cannot_act_for_another_node() {
     let request = AppendEntriesRequest { vote, ..AppendEntriesRequest::default() };
     let appended = RaftClient::new(channel(&machines, &member, 1)).append_entries(request).await;
     assert_eq!(appended.unwrap_err().code(), Code::PermissionDenied);
-    assert!(machines.raft(1).metrics().borrow().current_term < u64::MAX);
+    assert!(machines.raft(1).metrics().borrow_watched().current_term < u64::MAX);
 
     // A member cannot propose the removal of another node either.
     let remove =

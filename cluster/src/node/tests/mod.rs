@@ -12,6 +12,7 @@ mod history_tests;
 mod hostile_tests;
 mod liveness_tests;
 mod membership_tests;
+mod overlap_tests;
 mod proxies;
 mod read_tests;
 mod removal_tests;

@@ -2,6 +2,7 @@
 
 use super::testbed::{Machines, until};
 use super::*;
+
 use crate::entries::raft::RaftMember;
 use crate::storage::snapshot::steps::SnapshotStep;
 use crate::storage::snapshot::store::SnapshotStore;
@@ -24,11 +25,10 @@ async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
     for number in 0..5 {
         machines.write(leader, number).await;
     }
-    let mut covered = 0;
     for node_id in [other, leader] {
-        covered = machines.node(node_id).snapshot_now().await.unwrap();
+        let covered = machines.node(node_id).snapshot_now().await.unwrap();
         let raft = machines.raft(node_id);
-        let purged = || raft.metrics().borrow().purged.filter(|purged| purged.index >= covered);
+        let purged = || raft.metrics().borrow_watched().purged.filter(|purged| purged.index >= covered);
         until("a short log", purged).await;
     }
     // A full disk blocks the transfer until the pause is set up.
@@ -38,11 +38,6 @@ async fn held_at(machines: &mut Machines, step: SnapshotStep) -> Held {
     snapshots.steps.hold(step);
     machines.set_free(node_id, u64::MAX);
     until("the step", || snapshots.steps.holds().then_some(())).await;
-    if matches!(step, SnapshotStep::Handed | SnapshotStep::Checked) {
-        let raft = machines.raft(node_id);
-        let purged = || raft.metrics().borrow().purged.filter(|purged| purged.index >= covered);
-        until("a log that begins behind the snapshot", purged).await;
-    }
     Held { node_id, leader, snapshots }
 }
 
@@ -66,7 +61,7 @@ async fn a_node_that_was_briefly_down_needs_no_snapshot() {
     // The log gives way when the disk fills up.
     machines.set_free(other, 1024 * 1024);
     let raft = machines.raft(other);
-    until("a short log", || raft.metrics().borrow().purged).await;
+    until("a short log", || raft.metrics().borrow_watched().purged).await;
     machines.shutdown().await;
 }
 
@@ -123,7 +118,7 @@ async fn a_snapshot_is_installed_although_the_members_change() {
     let mut machines = Machines::three_that_keep(0).await;
     for (round, step) in STEPS.into_iter().enumerate() {
         let held = held_at(&mut machines, step).await;
-        // A membership change makes openraft restart all replication streams.
+        // A membership change makes openraft rebuild its replication streams.
         let peer = RaftMember { address: "127.0.0.1:1".to_owned(), ..RaftMember::default() };
         machines.raft(held.leader).add_learner(10 + round as u64, peer, false).await.unwrap();
         held.snapshots.steps.release();

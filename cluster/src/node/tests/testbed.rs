@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
 use tempfile::TempDir;
 use tokio::time::{Instant, interval, timeout};
 use zeroize::Zeroizing;
@@ -200,6 +201,8 @@ pub(super) struct Machines {
     pub(super) kept_entries: u64,
     /// The time that nodes started from now on take to install a snapshot.
     pub(super) restore_time: Duration,
+    /// The node whose fsyncs do not return, or 0.
+    pub(super) hanging: Arc<AtomicU64>,
 }
 
 impl Machines {
@@ -215,8 +218,16 @@ impl Machines {
         let dir = tempfile::tempdir().unwrap();
         let (addresses, running) = (BTreeMap::new(), BTreeMap::new());
         let disks = BTreeMap::new();
-        let mut machines =
-            Machines { dir, disks, founder, addresses, running, kept_entries, restore_time: Duration::ZERO };
+        let mut machines = Machines {
+            dir,
+            disks,
+            founder,
+            addresses,
+            running,
+            kept_entries,
+            restore_time: Duration::ZERO,
+            hanging: Arc::default(),
+        };
         for node_id in 1..=3 {
             let credentials = certify(&machines.founder, CLUSTER, node_id);
             let data_dir = DataDir::lock(&machines.dir.path().join(node_id.to_string())).unwrap();
@@ -247,6 +258,12 @@ impl Machines {
         options.disk_probe = Arc::new(disk.clone());
         options.node_name = format!("n{node_id}");
         options.kept_entries = self.kept_entries;
+        let hanging = Arc::downgrade(&self.hanging);
+        options.sync_observer = Arc::new(move |_time| {
+            while hanging.upgrade().is_some_and(|hanging| hanging.load(Ordering::SeqCst) == node_id) {
+                std::thread::park_timeout(Duration::from_millis(10));
+            }
+        });
         options.peers = Some(peers(&self.addresses[&node_id]));
         let journal = Arc::new(Journal { restore_time: self.restore_time, ..Journal::default() });
         let node =
@@ -331,7 +348,7 @@ impl Machines {
     pub(super) async fn leader(&self) -> u64 {
         let agreed = || {
             let mut leaders = self.running.keys().map(|node_id| {
-                let metrics = self.raft(*node_id).metrics().borrow().clone();
+                let metrics = self.raft(*node_id).metrics().borrow_watched().clone();
                 let leads = metrics.state == ServerState::Leader;
                 metrics.current_leader.filter(|leader| leads == (leader == node_id))
             });

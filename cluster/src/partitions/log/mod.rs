@@ -17,6 +17,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
 use rookery_proto::rookery::cluster::v1::{PartitionEntry, SegmentRecord};
+use tokio::sync::watch;
 
 use self::index::ReplicaIndex;
 pub(super) use self::readable::ReadableLog;
@@ -43,7 +44,7 @@ struct State {
     appender: SegmentAppender,
     replicas: BTreeMap<u64, ReplicaIndex>,
     /// The segment and offset at which the fsynced records end.
-    synced_to: (u64, u64),
+    synced_to: watch::Sender<(u64, u64)>,
     confirmations: Vec<Confirmation>,
     appended_bytes: u64,
 }
@@ -90,7 +91,7 @@ impl SharedLog {
             Ok(())
         })?;
         let appender = SegmentAppender::new(lengths, segment_bytes);
-        let synced_to = appender.end();
+        let synced_to = watch::Sender::new(appender.end());
         let mut state =
             State { files, appender, replicas, synced_to, confirmations: Vec::new(), appended_bytes: 0 };
         // The votes at the beginning of the last segment may have been in a torn write.
@@ -140,8 +141,8 @@ impl SharedLog {
         let segments = state.appender.take_work()?;
         let end = state.appender.end();
         let mut confirmations = std::mem::take(&mut state.confirmations);
-        let log = self.clone();
-        confirmations.push(Box::new(move || log.0.lock().synced_to = end));
+        let synced_to = state.synced_to.clone();
+        confirmations.push(Box::new(move || synced_to.send_modify(|synced| *synced = end)));
         Some(LogWork { files: Arc::clone(&state.files), segments, confirmations })
     }
 
@@ -154,7 +155,7 @@ impl SharedLog {
     pub(super) fn verify_segment(&self, segment: u64) -> io::Result<u64> {
         let state = self.0.lock();
         let files = Arc::clone(&state.files);
-        let (active, active_length) = state.synced_to;
+        let (active, active_length) = *state.synced_to.borrow();
         let length = match state.appender.segments().find(|(number, _)| *number == segment) {
             Some(_) if segment == active => active_length,
             Some((_, length)) if segment < active => length,

@@ -5,8 +5,8 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{LogIdOptionExt as _, RaftLogReader};
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
 use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::index::ReplicaIndex;
 use super::{SharedLog, State, read_entry};
 use crate::entries::convert;
-use crate::entries::raft::{LogId, StorageError, Vote, index_bounds};
+use crate::entries::raft::{LogId, NO_VOTE, Vote, index_bounds};
 use crate::partitions::raft::{self, ReplicaEntry, ReplicaTypes};
 
 /// Bytes of entries in one call to a follower, unless a single one is larger.
@@ -33,11 +33,6 @@ fn closed() -> io::Error {
     io::Error::other("the replica was closed")
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn failed(error: io::Error) -> StorageError {
-    StorageIOError::write_logs(&error).into()
-}
-
 impl ReplicaLog {
     fn index_in<'a>(&self, state: &'a mut State) -> io::Result<&'a mut ReplicaIndex> {
         state
@@ -52,7 +47,7 @@ impl ReplicaLog {
     }
 
     pub(in crate::partitions) fn vote(&self) -> Vote {
-        self.with_index(|log| log.vote).ok().flatten().unwrap_or_default()
+        self.with_index(|log| log.vote).ok().flatten().unwrap_or(NO_VOTE)
     }
 
     pub(in crate::partitions) fn last(&self) -> Option<LogId> {
@@ -66,6 +61,14 @@ impl ReplicaLog {
 
     pub(in crate::partitions) fn position(&self, index: u64) -> Option<LogId> {
         self.with_index(|log| log.get(index)).ok().flatten().map(|(id, _)| id)
+    }
+
+    /// Waits until the entry at `index` is fsynced, if the log holds it. Never returns if the write fails.
+    pub(in crate::partitions) async fn until_synced(&self, index: u64) {
+        let Ok(Some((_, place))) = self.with_index(|log| log.get(index)) else { return };
+        let mut synced_to = self.shared.0.lock().synced_to.subscribe();
+        // The sender lives in `self`, so this cannot fail.
+        drop(synced_to.wait_for(|end| *end > (place.segment, place.offset.into())).await);
     }
 
     /// Entries up to this one are on disk, and need not stay in memory.
@@ -113,17 +116,17 @@ impl RaftLogReader<ReplicaTypes> for ReplicaLog {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> Result<Vec<ReplicaEntry>, StorageError> {
+    ) -> io::Result<Vec<ReplicaEntry>> {
         let (start, end) = index_bounds(&range);
-        self.read(start, end, usize::MAX).map_err(failed)
+        self.read(start, end, usize::MAX)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<ReplicaEntry>, StorageError> {
-        let entries = self.read(start, end, SENT_BYTES_MAX.get()).map_err(failed)?;
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.with_index(|log| log.vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<ReplicaEntry>> {
+        let entries = self.read(start, end, SENT_BYTES_MAX.get())?;
         if start >= end || entries.first().is_some_and(|first| first.log_id.index == start) {
             return Ok(entries);
         }
@@ -131,7 +134,7 @@ impl RaftLogReader<ReplicaTypes> for ReplicaLog {
         // would then count a follower as matching without having asked it.
         let vote = self.vote();
         if vote.is_committed() && vote.leader_id.node_id == self.replica {
-            return Err(failed(io::Error::other(format!("entry {start} is not in the leader's log"))));
+            return Err(io::Error::other(format!("entry {start} is not in the leader's log")));
         }
         // The replication task of a deposed leader can outlive a truncation. openraft ignores that task's progress, but
         // an error would stop all replicas of the node.
@@ -142,52 +145,46 @@ impl RaftLogReader<ReplicaTypes> for ReplicaLog {
 impl RaftLogStorage<ReplicaTypes> for ReplicaLog {
     type LogReader = ReplicaLog;
 
-    async fn get_log_state(&mut self) -> Result<LogState<ReplicaTypes>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<ReplicaTypes>> {
         self.with_index(|log| LogState { last_purged_log_id: log.purged, last_log_id: log.last() })
-            .map_err(failed)
     }
 
     async fn get_log_reader(&mut self) -> ReplicaLog {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.write(Body::Vote(convert::vote_message(vote)), |log| log.vote = Some(*vote))
-            .await
-            .map_err(failed)
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.write(Body::Vote(convert::vote_message(vote)), |log| log.vote = Some(*vote)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.with_index(|log| log.vote).map_err(failed)
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<ReplicaTypes>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<ReplicaTypes>) -> io::Result<()>
     where
         I: IntoIterator<Item = ReplicaEntry> + Send,
         I::IntoIter: Send,
     {
         let mut state = self.shared.0.lock();
-        self.index_in(&mut state).map_err(failed)?;
+        self.index_in(&mut state)?;
         for entry in entries {
             let place = state.push(self.replica, Body::Entry(raft::entry_message(&entry)));
-            self.index_in(&mut state).map_err(failed)?.push(entry, place);
+            self.index_in(&mut state)?.push(entry, place);
         }
         if !state.appender.has_pending_writes() {
-            flushed.log_io_completed(Ok(()));
+            flushed.io_completed(Ok(()));
         } else {
-            state.confirmations.push(Box::new(move || flushed.log_io_completed(Ok(()))));
+            state.confirmations.push(Box::new(move || flushed.io_completed(Ok(()))));
         }
         drop(state);
         (self.changed)();
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
-        self.write(Body::TruncateFrom(from.index), |log| log.truncate(from.index)).await.map_err(failed)
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
+        let from = kept.next_index();
+        self.write(Body::TruncateFrom(from), |log| log.truncate(from)).await
     }
 
     /// Called only for entries that a checkpoint or snapshot has made durable.
-    async fn purge(&mut self, up_to: LogId) -> Result<(), StorageError> {
-        self.with_index(|log| log.purge(up_to)).map_err(failed)
+    async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
+        self.with_index(|log| log.purge(up_to))
     }
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use rookery_proto::rookery::cluster::v1::ReplicaRecord;
 use tokio::sync::mpsc;
 
 use super::{ReplicaLog, SharedLog};
-use crate::entries::raft::StorageError;
 use crate::partitions::adapters::{ReplicaEvent, ReplicaMachine, ReplicaSender};
 use crate::partitions::raft::ReplicaTypes;
 use crate::partitions::simulation::MemoryDisk;
@@ -19,7 +19,7 @@ const SEGMENT_BYTES: u64 = 128;
 struct Builder;
 
 impl StoreBuilder<ReplicaTypes, ReplicaLog, ReplicaMachine> for Builder {
-    async fn build(&self) -> Result<((), ReplicaLog, ReplicaMachine), StorageError> {
+    async fn build(&self) -> Result<((), ReplicaLog, ReplicaMachine), StorageError<ReplicaTypes>> {
         let shared = SharedLog::open(MemoryDisk::default().open().0, SEGMENT_BYTES).unwrap();
         let writer = shared.clone();
         let write_at_once = move || {
@@ -41,11 +41,11 @@ impl StoreBuilder<ReplicaTypes, ReplicaLog, ReplicaMachine> for Builder {
             }
         });
         let sender = ReplicaSender { partition: 0, serial: 0, events };
-        Ok(((), log, ReplicaMachine::new(sender, &ReplicaRecord::default())))
+        Ok(((), log.clone(), ReplicaMachine::new(sender, log, &ReplicaRecord::default())))
     }
 }
 
-#[test]
-fn the_shared_log_passes_the_storage_suite_of_openraft() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test]
+async fn the_shared_log_passes_the_storage_suite_of_openraft() {
+    Suite::test_all(Builder).await.unwrap();
 }

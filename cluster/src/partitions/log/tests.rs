@@ -2,12 +2,12 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
+use openraft::{EntryPayload, RaftLogReader as _};
 use rookery_proto::rookery::cluster::v1::segment_record::Body;
 
 use super::{ReadableLog, ReplicaLog, SharedLog, Written};
 use crate::entries::convert;
-use crate::entries::raft::{LogId, Vote};
+use crate::entries::raft::{LeaderId, LogId, Vote};
 use crate::partitions::environment::SegmentFiles as _;
 use crate::partitions::raft::{self, ReplicaEntry};
 use crate::partitions::simulation::MemoryDisk;
@@ -15,7 +15,7 @@ use crate::storage::segments::SMALL_WRITES_MIN;
 use crate::storage::segments::format::HEADER_BYTES;
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 
 fn open(disk: &MemoryDisk, segment_bytes: u64) -> std::io::Result<SharedLog> {

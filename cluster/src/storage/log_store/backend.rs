@@ -85,6 +85,12 @@ pub(super) enum LogError {
     Uncovered { index: u64 },
 }
 
+impl From<LogError> for std::io::Error {
+    fn from(error: LogError) -> std::io::Error {
+        std::io::Error::other(error)
+    }
+}
+
 /// Decodes the entry that is stored under `index`.
 pub(super) fn decode_entry(index: u64, record: Bytes) -> Result<Entry, LogError> {
     let entry = record::decode_entry(record).map_err(|source| LogError::Entry { index, source })?;

@@ -30,17 +30,17 @@ pub(super) fn follow(backend: &dyn LogBackend, covered: &LogId) -> Result<(), Lo
 #[cfg(test)]
 mod tests {
     use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-    use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
+    use openraft::{EntryPayload, RaftLogReader};
     use std::path::Path;
     use std::sync::Arc;
 
     use super::*;
-    use crate::entries::raft::Entry;
+    use crate::entries::raft::{Entry, LeaderId};
     use crate::interface::error::ClusterStartError;
     use crate::storage::log_store::LogStore;
 
     fn log_id(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        LogId::new(LeaderId { term, node_id: 1 }, index)
     }
 
     fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {

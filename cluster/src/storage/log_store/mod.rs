@@ -31,17 +31,16 @@ mod writer;
 use std::path::Path;
 use std::sync::Arc;
 
-use openraft::{AnyError, StorageIOError};
 use parking_lot::{Mutex, RwLock};
 use rookery_thresholds::Threshold;
 use tokio::sync::watch;
 
-use crate::entries::raft::{Entry, LogId, StorageError, Vote};
+use crate::entries::raft::{Entry, LogId, Vote};
 use crate::interface::error::ClusterStartError;
 use crate::interface::options::SyncObserver;
 use crate::storage::files::{block_in_place, create_directory, io_error};
 use crate::storage::segments::SegmentDirectory;
-use backend::{LogBackend, LogError, LogState};
+use backend::{LogBackend, LogError, LogState, next_index};
 use legacy::LegacyLog;
 use segment_log::SegmentLog;
 use tail::Tail;
@@ -66,6 +65,8 @@ struct Inner {
     /// Includes writes that are not on disk yet.
     state: Mutex<LogState>,
     failure: Arc<watch::Sender<Option<String>>>,
+    /// The index after the last fsynced entry. Closes with the writer.
+    synced_next: watch::Receiver<u64>,
     covers: Covers,
 }
 
@@ -120,17 +121,19 @@ impl LogStore {
         let backend = Arc::new(RwLock::new(Some(backend)));
         let failure = Arc::new(watch::channel(None).0);
         let tail = Arc::new(Mutex::new(Tail::default()));
+        let (synced, synced_next) = watch::channel(next_index(state.last));
         let writer = LogWriter::spawn(
             path,
             Arc::clone(&backend),
             is_segmented,
             Arc::clone(&tail),
             Arc::clone(&failure),
+            synced,
             syncs,
         )
         .map_err(io_error("start the writer thread for", path))?;
         let writer = Mutex::new(Some(writer));
-        let inner = Inner { backend, writer, tail, state: Mutex::new(state), failure, covers };
+        let inner = Inner { backend, writer, tail, state: Mutex::new(state), failure, synced_next, covers };
         Ok(LogStore { inner: Arc::new(inner) })
     }
 
@@ -271,12 +274,4 @@ fn open_files(path: &Path, covered: Option<&LogId>) -> Result<OpenedLog, Cluster
     }
     let state = backend.state().map_err(failed)?;
     Ok(OpenedLog { backend, state, is_segmented })
-}
-
-fn read_error(error: &LogError) -> StorageError {
-    StorageIOError::read_logs(AnyError::new(error)).into()
-}
-
-fn write_error(error: &LogError) -> StorageError {
-    StorageIOError::write_logs(AnyError::new(error)).into()
 }

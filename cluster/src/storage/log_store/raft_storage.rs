@@ -1,35 +1,61 @@
 //! Implements openraft's log storage traits for [`LogStore`].
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::RangeBounds;
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
+use futures::{Stream, TryFutureExt as _, stream};
+use openraft::RaftLogReader;
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use rookery_thresholds::Threshold;
 use tokio::sync::oneshot;
 
-use super::backend::LogError;
+use super::backend::{LogError, next_index};
 use super::tail::{ENTRY_OVERHEAD_BYTES, detached};
-use super::{LogStore, READ_BYTES_MAX, read_error, write_error};
-use crate::entries::raft::{Entry, LogId, StorageError, TypeConfig, Vote, index_bounds};
+use super::{LogStore, READ_BYTES_MAX};
+use crate::entries::raft::{Entry, LogId, TypeConfig, Vote, index_bounds};
 use crate::entries::record;
 
 /// Maximum number of entries that one write removes.
 pub(super) const PURGE_WRITE_ENTRIES_MAX: Threshold<u64> = Threshold::new(20_000, 16);
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let (start, end) = index_bounds(&range);
-        self.read(start, end, usize::MAX).map_err(|error| read_error(&error))
+        Ok(self.read(start, end, usize::MAX)?)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+    /// Reads entries for the state machine, and waits until they are fsynced. openraft would apply an entry as soon as
+    /// other nodes have committed it. A snapshot could then get ahead of the log, and a leader whose disk has failed
+    /// would keep acknowledging commands.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + Send {
+        let synced = async move {
+            let entries = self.try_get_log_entries(range).await?;
+            let end = next_index(entries.last().map(|entry| entry.log_id));
+            self.inner
+                .synced_next
+                .clone()
+                .wait_for(|next| *next >= end)
+                .await
+                .map_err(|_| LogError::Closed)?;
+            Ok(stream::iter(entries.into_iter().map(Ok)))
+        };
+        synced.try_flatten_stream()
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.vote())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         // openraft assumes that the returned entries begin at `start`, and retries if there are none.
-        let mut entries =
-            self.read_exactly(start, end, READ_BYTES_MAX.get()).map_err(|error| read_error(&error))?;
+        let mut entries = self.read_exactly(start, end, READ_BYTES_MAX.get())?;
         let mut bytes = 0;
         let fitting = entries.iter().take_while(|entry| {
             bytes += record::entry_bytes(entry);
@@ -44,7 +70,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let state = self.inner.state.lock();
         Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
     }
@@ -53,38 +79,32 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let done = self.with_writer(|writer| writer.vote(*vote)).map_err(|error| write_error(&error))?;
-        confirmed(done).await.map_err(StorageIOError::write_vote)?;
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let done = self.with_writer(|writer| writer.vote(*vote))?;
+        confirmed(done).await?;
         self.inner.state.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.inner.state.lock().vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.inner.state.lock().committed = committed;
         match committed {
-            Some(committed) => {
-                self.with_writer(|writer| writer.committed(committed)).map_err(|error| write_error(&error))
-            }
+            Some(committed) => Ok(self.with_writer(|writer| writer.committed(committed))?),
             None => Ok(()),
         }
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.inner.state.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        I: IntoIterator<Item = Entry> + Send,
+        I::IntoIter: Send,
     {
         let writer = self.inner.writer.lock();
-        let writer = writer.as_ref().ok_or_else(|| write_error(&LogError::Closed))?;
+        let writer = writer.as_ref().ok_or(LogError::Closed)?;
         let mut encoded = Vec::new();
         {
             let mut state = self.inner.state.lock();
@@ -102,32 +122,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let end = self.inner.state.lock().last.map_or(0, |last| last.index + 1);
-        let before = match log_id.index.checked_sub(1) {
-            None => None,
-            Some(index) => self
-                .read(index, log_id.index, usize::MAX)
-                .map_err(|error| read_error(&error))?
-                .first()
-                .map(|entry| entry.log_id),
-        };
-        let done = self
-            .with_writer(|writer| writer.truncate(log_id.index, end))
-            .map_err(|error| write_error(&error))?;
-        confirmed(done).await.map_err(StorageIOError::write_logs)?;
-        self.inner.tail.lock().truncate(log_id.index);
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
+        let (start, end) = (next_index(kept), next_index(self.last()));
+        if start >= end {
+            return Ok(());
+        }
+        confirmed(self.with_writer(|writer| writer.truncate(start, end))?).await?;
+        self.inner.tail.lock().truncate(start);
         let mut state = self.inner.state.lock();
-        state.first = state.first.filter(|first| *first < log_id.index);
-        state.last = before.or(state.purged);
+        state.first = state.first.filter(|first| *first < start);
+        state.last = kept.or(state.purged);
         Ok(())
     }
 
-    /// openraft may purge before a snapshot is installed, and assumes that the purge happened. Purging entries that no
-    /// snapshot covers is therefore an error, which stops the Raft core and leaves the disk unchanged.
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    /// openraft assumes that the purge happened. Purging entries that no snapshot covers is therefore an error, which
+    /// stops the Raft core and leaves the disk unchanged.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         if !(self.inner.covers)(log_id.index) {
-            return Err(write_error(&LogError::Uncovered { index: log_id.index }));
+            return Err(LogError::Uncovered { index: log_id.index }.into());
         }
         // A snapshot from the leader replaces the whole log, which can be too long for one write.
         loop {
@@ -135,7 +147,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let step =
                 first.map(|first| first + PURGE_WRITE_ENTRIES_MAX.get() - 1).filter(|it| *it < log_id.index);
             let Some(index) = step else { break };
-            let found = self.read(index, index + 1, usize::MAX).map_err(|error| read_error(&error))?;
+            let found = self.read(index, index + 1, usize::MAX)?;
             let Some(entry) = found.first() else { break };
             self.purge_in_one_write(entry.log_id).await?;
         }
@@ -144,8 +156,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 impl LogStore {
-    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
-    async fn purge_in_one_write(&self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge_in_one_write(&self, log_id: LogId) -> io::Result<()> {
         let (start, end) = {
             let mut state = self.inner.state.lock();
             let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
@@ -154,10 +165,8 @@ impl LogStore {
             state.first = state.first.max(Some(log_id.index + 1));
             range
         };
-        let done = self
-            .with_writer(|writer| writer.purge(start, end, log_id))
-            .map_err(|error| write_error(&error))?;
-        confirmed(done).await.map_err(StorageIOError::write_logs)?;
+        let done = self.with_writer(|writer| writer.purge(start, end, log_id))?;
+        confirmed(done).await?;
         self.inner.tail.lock().purge(log_id.index);
         let mut state = self.inner.state.lock();
         state.purged = Some(log_id);
@@ -170,8 +179,7 @@ impl LogStore {
     }
 
     /// If the stored vote makes this node the leader, durably downgrades it to an uncommitted vote for itself.
-    #[expect(clippy::result_large_err, reason = "the error type belongs to openraft")]
-    pub(crate) async fn relinquish(&self, node_id: u64) -> Result<(), StorageError> {
+    pub(crate) async fn relinquish(&self, node_id: u64) -> io::Result<()> {
         match self.vote() {
             Some(vote) if vote.committed && vote.leader_id.node_id == node_id => {
                 self.clone().save_vote(&Vote { committed: false, ..vote }).await
@@ -181,10 +189,10 @@ impl LogStore {
     }
 }
 
-async fn confirmed(done: oneshot::Receiver<Result<(), String>>) -> Result<(), AnyError> {
+async fn confirmed(done: oneshot::Receiver<Result<(), String>>) -> io::Result<()> {
     match done.await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(reason)) => Err(AnyError::error(reason)),
-        Err(_gone) => Err(AnyError::error("the log writer is gone")),
+        Ok(Err(reason)) => Err(io::Error::other(reason)),
+        Err(_gone) => Err(io::Error::other("the log writer is gone")),
     }
 }

@@ -181,14 +181,14 @@ fn readable_part(path: &Path) -> io::Result<Bytes> {
 mod tests {
     use std::fs;
 
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entries::raft::Entry;
+    use crate::entries::raft::{Entry, LeaderId};
     use crate::entries::record;
 
     fn id(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(3, 1), index)
+        LogId::new(LeaderId { term: 3, node_id: 1 }, index)
     }
 
     /// Writes entries 0 to 11, each in its own record, and four to a segment.
@@ -233,7 +233,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, copy) = (dir.path().join("log"), dir.path().join("copy"));
         three_segments(&path).remove(2).unwrap();
-        let other = LogId::new(CommittedLeaderId::new(4, 2), 1);
+        let other = LogId::new(LeaderId { term: 4, node_id: 2 }, 1);
         assert_eq!(IntactLog::read(&path, Some(other)).unwrap().end(), 2);
         assert_eq!(IntactLog::read(&path, Some(id(5))).unwrap().end(), 6);
         IntactLog::read(&path, Some(id(1))).unwrap().write(&copy, 50).unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
+use openraft::{EntryPayload, RaftLogReader as _};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -18,14 +18,14 @@ use super::conversion::{self, Conversion};
 use super::legacy::LegacyLog;
 use super::segment_log::SegmentLog;
 use super::{LogStore, open_files};
-use crate::entries::raft::{Entry, LogId, Vote};
+use crate::entries::raft::{Entry, LeaderId, LogId, Vote};
 use crate::entries::record;
 use crate::storage::segments::SegmentDirectory;
 use crate::storage::segments::format::HEADER_BYTES;
 use crate::storage::test_damage::{FileDamage, files_below};
 
 fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    LogId::new(LeaderId { term, node_id: 1 }, index)
 }
 
 fn entry(term: u64, index: u64) -> Entry {
@@ -202,7 +202,7 @@ async fn a_running_log_is_segmented_only_when_allowed_and_survives_a_truncation(
 
     log.allow_conversion(true);
     log.blocking_append([entry(1, 401)]).await.unwrap();
-    log.truncate(log_id(1, 10)).await.unwrap();
+    log.truncate_after(Some(log_id(1, 9))).await.unwrap();
     let mut next = 10;
     while !conversion::is_segmented(&path).unwrap() {
         assert!(next < 1000, "the copy never catches up");

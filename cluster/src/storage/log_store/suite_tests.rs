@@ -4,14 +4,16 @@ use std::io::{Read, Write};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::LogStore;
-use crate::entries::raft::{StorageError, TypeConfig};
+use crate::entries::raft::TypeConfig;
+use crate::entries::raft_machine::MachineAdapter;
 use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
-use crate::machine::state_machine::{Machine, StateMachine};
+use crate::machine::state_machine::Machine;
 use crate::storage::identity::{IdentityFile, NodeIdentity};
 use crate::storage::local_member::LocalMember;
 use crate::storage::snapshot::store::SnapshotStore;
@@ -63,8 +65,8 @@ impl Drop for Guard {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError> {
+impl StoreBuilder<TypeConfig, LogStore, MachineAdapter, Guard> for Builder {
+    async fn build(&self) -> Result<(Guard, LogStore, MachineAdapter), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let log = if self.is_segmented { LogStore::open_alone(&path) } else { LogStore::open_legacy(&path) }
@@ -93,9 +95,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
     }
 }
 
-#[test]
-fn storage_conforms_to_the_raft_library() {
+#[tokio::test]
+async fn storage_conforms_to_the_raft_library() {
     for is_segmented in [false, true] {
-        Suite::test_all(Builder { is_segmented }).unwrap();
+        Suite::test_all(Builder { is_segmented }).await.unwrap();
     }
 }

@@ -110,13 +110,13 @@ impl Drop for Tail {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entries::raft::LogId;
+    use crate::entries::raft::{LeaderId, LogId};
 
     fn entry(index: u64) -> Entry {
-        Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Blank }
+        Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Blank }
     }
 
     fn indexes(entries: &[Entry]) -> Vec<u64> {

@@ -34,7 +34,7 @@ const CONVERSION_RETRY: Duration = Duration::from_secs(if cfg!(test) { 0 } else 
 /// The files of the log; `None` once they are closed. Only the writer replaces them, when a conversion ends.
 pub(super) type SharedBackend = Arc<RwLock<Option<Arc<dyn LogBackend>>>>;
 
-type Flushed = openraft::storage::LogFlushed<TypeConfig>;
+type Flushed = openraft::storage::IOFlushed<TypeConfig>;
 type Done = oneshot::Sender<Result<(), String>>;
 
 /// A write to carry out.
@@ -105,6 +105,7 @@ impl LogWriter {
         is_segmented: bool,
         tail: Arc<Mutex<Tail>>,
         failure: Arc<watch::Sender<Option<String>>>,
+        synced_next: watch::Sender<u64>,
         syncs: SyncObserver,
     ) -> io::Result<LogWriter> {
         let (requests, receiver) = channel();
@@ -116,6 +117,7 @@ impl LogWriter {
             may_convert: Arc::clone(&may_convert),
             tail,
             failure,
+            synced_next,
             sync_timer: Arc::clone(&sync_timer),
             syncs,
             committed: None,
@@ -211,6 +213,7 @@ struct Worker {
     may_convert: Arc<AtomicBool>,
     tail: Arc<Mutex<Tail>>,
     failure: Arc<watch::Sender<Option<String>>>,
+    synced_next: watch::Sender<u64>,
     syncs: SyncObserver,
     sync_timer: Arc<Mutex<SyncTimer>>,
     /// The newest commit position, until it is fsynced with the next group.
@@ -342,6 +345,8 @@ impl Worker {
         changes.committed = self.committed.take();
         self.idle_write = IdleWrite::Nothing;
         let last_index = changes.entries.last().map(|(index, _)| *index);
+        let end =
+            last_index.map(|index| index + 1).or(changes.truncated.as_ref().map(|removed| removed.start));
         if self.failed.is_none() && !changes.is_empty() {
             let begun = Instant::now();
             self.sync_timer.lock().start(begun.into());
@@ -355,6 +360,9 @@ impl Worker {
             None => {
                 if let Some(index) = last_index {
                     self.tail.lock().flushed(index);
+                }
+                if let Some(end) = end {
+                    self.synced_next.send_replace(end);
                 }
                 confirm.succeed();
             }
@@ -440,7 +448,7 @@ impl Confirmations {
 
     fn succeed(self) {
         for flushed in self.flushed {
-            flushed.log_io_completed(Ok(()));
+            flushed.io_completed(Ok(()));
         }
         for done in self.done {
             // The caller may have stopped waiting.
@@ -450,7 +458,7 @@ impl Confirmations {
 
     fn fail(self, reason: &str) {
         for flushed in self.flushed {
-            flushed.log_io_completed(Err(io::Error::other(reason.to_owned())));
+            flushed.io_completed(Err(io::Error::other(reason.to_owned())));
         }
         for done in self.done {
             let _gone = done.send(Err(reason.to_owned()));
@@ -460,11 +468,11 @@ impl Confirmations {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
     use openraft::storage::RaftLogStorage as _;
 
     use super::super::LogStore;
     use super::*;
+    use crate::entries::raft::LeaderId;
 
     #[tokio::test]
     async fn a_legacy_log_syncs_a_commit_position_although_no_write_follows() {
@@ -473,7 +481,7 @@ mod tests {
         LogStore::open_legacy(&dir.path().join("log")).unwrap().close();
         let mut log = LogStore::open(&dir.path().join("log"), None, Arc::new(|_| true), observer).unwrap();
         for index in 0..2 {
-            log.save_committed(Some(LogId::new(CommittedLeaderId::new(1, 1), index))).await.unwrap();
+            log.save_committed(Some(LogId::new(LeaderId { term: 1, node_id: 1 }, index))).await.unwrap();
             syncs.recv_timeout(Duration::from_secs(60)).expect("the writer finds it without being woken");
         }
         log.close();

@@ -1,9 +1,9 @@
 //! Receives a snapshot from another node.
 //!
-//! The file is verified and added to the snapshot store before the Raft core is notified, because the core purges the
-//! log immediately and restores the snapshot only later. A node that crashes at any point therefore has a snapshot and
-//! a log that is reconciled with it at startup ([`crate::storage::log_store`]). A snapshot holds only committed state,
-//! whichever node sends it, so keeping it is safe even if the Raft core then rejects it.
+//! The file is verified and added to the snapshot store before the Raft core is notified, because the core may then
+//! truncate and purge the log. A node that crashes at any point therefore has a snapshot and a log that is reconciled
+//! with it at startup ([`crate::storage::log_store`]). A snapshot holds only committed state, whichever node sends it,
+//! so keeping it is safe even if the Raft core then rejects it.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -51,10 +51,11 @@ impl Arriving {
         self.snapshots.steps.reach(super::steps::SnapshotStep::Arrived);
         let verified = self.snapshots.verify(&self.path).map_err(KeepError::Invalid)?;
         let meta = meta(&verified.header).map_err(|error| KeepError::Invalid(error.to_string()))?;
-        if meta.last_log_id != last_log_id || meta.snapshot_id != snapshot_id {
+        if meta.last_log_id != last_log_id || verified.header.snapshot_id != snapshot_id {
             return Err(KeepError::Another);
         }
-        let snapshot = self.snapshots.adopt(meta, &SnapshotFile { path: self.path.clone() })?;
+        let file = SnapshotFile { path: self.path.clone(), snapshot_id: snapshot_id.to_owned() };
+        let snapshot = self.snapshots.adopt(meta, &file)?;
         self.snapshots.note_arrival(snapshot.snapshot.path.clone(), verified);
         #[cfg(test)]
         self.snapshots.steps.reach(super::steps::SnapshotStep::Kept);

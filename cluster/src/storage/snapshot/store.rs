@@ -83,7 +83,8 @@ impl SnapshotStore {
         let verified = store.verify(&path).map_err(invalid)?;
         let meta = meta(&verified.header).map_err(|error| invalid(error.to_string()))?;
         let size = SnapshotSize::of(&path).map_err(io_error("read", &path))?;
-        store.set_current(&mut store.state.lock(), (meta, SnapshotFile { path: path.clone() }), size);
+        let file = SnapshotFile { path: path.clone(), snapshot_id: verified.header.snapshot_id.clone() };
+        store.set_current(&mut store.state.lock(), (meta, file), size);
         Ok((store, Some(verified)))
     }
 
@@ -127,10 +128,7 @@ impl SnapshotStore {
     /// The newest complete snapshot.
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let state = self.state.lock();
-        state
-            .current
-            .as_ref()
-            .map(|(meta, file)| Snapshot { meta: meta.clone(), snapshot: Box::new(file.clone()) })
+        state.current.as_ref().map(|(meta, file)| Snapshot { meta: meta.clone(), snapshot: file.clone() })
     }
 
     /// The last log entry that the newest snapshot covers.
@@ -223,7 +221,7 @@ impl SnapshotStore {
         let written = format::write(file, header, view, limits);
         // If the store was closed meanwhile, `close` has removed the file.
         let _open = self.writing()?;
-        let published = written.and_then(|()| self.publish(&temporary, name, meta));
+        let published = written.and_then(|()| self.publish(&temporary, name, meta, &header.snapshot_id));
         if published.is_err() {
             // Free the partial file's space now. If this fails, the next start removes the file.
             let _absent = std::fs::remove_file(&temporary);
@@ -251,12 +249,18 @@ impl SnapshotStore {
     }
 
     /// Gives a complete and synced file its final name and removes the snapshots that are no longer kept.
-    fn publish(&self, temporary: &Path, name: Name, meta: SnapshotMeta) -> io::Result<Snapshot> {
+    fn publish(
+        &self,
+        temporary: &Path,
+        name: Name,
+        meta: SnapshotMeta,
+        snapshot_id: &str,
+    ) -> io::Result<Snapshot> {
         let path = self.path(name);
         let size = SnapshotSize::of(temporary)?;
         std::fs::rename(temporary, &path)?;
         sync_parent(&path)?;
-        let file = SnapshotFile { path };
+        let file = SnapshotFile { path, snapshot_id: snapshot_id.to_owned() };
         let mut state = self.state.lock();
         state.arrived = None;
         if state.current.as_ref().is_none_or(|(current, _)| current.last_log_id <= meta.last_log_id) {
@@ -264,7 +268,7 @@ impl SnapshotStore {
         }
         drop(state);
         self.prune();
-        Ok(Snapshot { meta, snapshot: Box::new(file) })
+        Ok(Snapshot { meta, snapshot: file })
     }
 
     fn prune(&self) {
@@ -289,7 +293,7 @@ impl SnapshotStore {
         let _open = self.writing()?;
         let is_here = file.path.parent() == Some(&self.directory);
         if is_here && parse(&file.path).is_some() {
-            return Ok(Snapshot { meta, snapshot: Box::new(file.clone()) });
+            return Ok(Snapshot { meta, snapshot: file.clone() });
         }
         let name = self.next_name(meta.last_log_id.map_or(0, |id| id.index));
         let temporary = self.path(name).with_extension("tmp");
@@ -299,7 +303,7 @@ impl SnapshotStore {
             std::fs::copy(&file.path, &temporary)?;
         }
         File::open(&temporary)?.sync_all()?;
-        self.publish(&temporary, name, meta)
+        self.publish(&temporary, name, meta, &file.snapshot_id)
     }
 
     /// Verifies a snapshot file, and checks that it belongs to this cluster.
@@ -385,7 +389,6 @@ pub(crate) fn meta(header: &SnapshotHeader) -> Result<SnapshotMeta, record::Reco
     Ok(SnapshotMeta {
         last_log_id: header.last_log_id.map(LogId::from),
         last_membership: record::stored_membership(header)?,
-        snapshot_id: header.snapshot_id.clone(),
     })
 }
 
@@ -394,6 +397,7 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+    use crate::entries::raft::LeaderId;
     use crate::interface::disk_space::StatvfsProbe;
     use crate::storage::snapshot::arriving::Arriving;
 
@@ -479,13 +483,13 @@ mod tests {
             let (store, newest) = SnapshotStore::open(dir.path(), "c", 1, Arc::clone(&guard)).unwrap();
             (Arc::new(store), newest.map(|newest| LogId::from(newest.header.last_log_id.unwrap()).index))
         };
-        let log_id = |index| LogId::new(openraft::CommittedLeaderId::new(1, 1), index);
+        let log_id = |index| LogId::new(LeaderId { term: 1, node_id: 1 }, index);
         let sent = |index| {
             let elsewhere = tempfile::tempdir().unwrap();
             let leader = SnapshotStore::for_cluster(elsewhere.path(), "c", 2, Arc::clone(&guard)).unwrap();
             let header = SnapshotHeader { last_log_id: Some((&log_id(index)).into()), ..Default::default() };
             let made = leader.build(header, &Empty).unwrap();
-            (std::fs::read(&made.snapshot.path).unwrap(), made.meta.snapshot_id)
+            (std::fs::read(&made.snapshot.path).unwrap(), made.snapshot.snapshot_id)
         };
         let (store, _) = open();
         let arrive = |bytes: &[u8]| {

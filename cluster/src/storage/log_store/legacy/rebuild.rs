@@ -71,16 +71,16 @@ fn remove(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use openraft::storage::RaftLogStorageExt;
-    use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
+    use openraft::{EntryPayload, RaftLogReader};
 
     use super::*;
-    use crate::entries::raft::{Entry, LogId};
+    use crate::entries::raft::{Entry, LeaderId, LogId};
     use crate::storage::log_store::LogStore;
 
     async fn write_ten(log: &Path) {
         let mut store = LogStore::open_legacy(log).unwrap();
         let entry = |index| Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index),
             payload: EntryPayload::Blank,
         };
         store.blocking_append((0..10).map(entry)).await.unwrap();

@@ -1,13 +1,13 @@
 //! Tests of the journal check on intact, torn and damaged journals, and on journals from a newer engine version.
 
+use openraft::EntryPayload;
 use openraft::storage::RaftLogStorageExt;
-use openraft::{CommittedLeaderId, EntryPayload};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use super::*;
 use crate::entries::command::{CommandBatch, CommandGroup};
-use crate::entries::raft::{Entry, LogId, LogPayload};
+use crate::entries::raft::{Entry, LeaderId, LogId, LogPayload};
 use crate::storage::log_store::LogStore;
 
 /// A log with an entry for each command, one record each, and its journal.
@@ -33,7 +33,7 @@ fn entry(index: u64, command: Vec<u8>) -> Entry {
     };
     let payload =
         EntryPayload::Normal(LogPayload(Arc::new(CommandBatch { groups: vec![group], system: None })));
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload }
+    Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload }
 }
 
 /// `count` entries of about `bytes` bytes.
