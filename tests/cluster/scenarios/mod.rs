@@ -17,6 +17,7 @@ mod membership;
 mod minority;
 mod moves;
 mod pause;
+mod power_loss;
 mod propagation;
 mod queues;
 mod quick_start;

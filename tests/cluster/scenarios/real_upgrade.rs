@@ -4,16 +4,21 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, sync::Arc, time::Duration};
 
 use rookery_harness::{
+    client::Outcome,
     cluster::{Cluster, Options, name, network::Way},
     janitor, ops,
+    packet::Message,
     paths::{binary, program},
-    runtime::run,
+    runtime::{let_time_pass, run},
 };
 
 use super::{
     backlog::{Backlog, partitions, wait_until_placed},
     on_nodes_of,
+    power_loss::lose_replicated_entries,
     random::{expect_no_violation, seed},
+    site::{Site, others},
+    unfit_leader::{slow_down, term, write},
     upgrade::{
         HOLD_FORMAT, NEWEST_FORMAT, Release, downgrade_while_held, exchange, formats, this_release,
         upgrade_under_load,
@@ -74,6 +79,92 @@ fn each_release_rebuilds_its_queues_from_snapshots_of_the_other() {
         run(backlog.fetch(&[0, 1, 2]));
         let differences = check_last(&cluster.equal_states());
         assert!(differences.is_empty(), "the releases have different catalogs: {differences:?}");
+    });
+}
+
+/// The node whose release differs from that of the other two.
+const ODD: usize = 2;
+
+/// Runs a test twice, with [`ODD`] as the catalog's leader: as the only new node, and as the only old one.
+fn with_a_leader_of_each_release(test: impl Fn(&Cluster)) {
+    for upgraded in [&[ODD][..], &[0, 1]] {
+        on_nodes_of(&previous_release().program, Options::three(Way::of_choice()), |cluster| {
+            upgraded.iter().for_each(|node| exchange(cluster, *node, binary()));
+            transfer_leadership(cluster, ODD);
+            test(cluster);
+        });
+    }
+}
+
+#[test]
+fn a_new_leader_that_has_lost_replicated_entries_restarts_as_either_release() {
+    for program in [previous_release().program.as_str(), binary()] {
+        on_nodes_of(&previous_release().program, Options::three(Way::of_choice()), |cluster| {
+            exchange(cluster, ODD, binary());
+            transfer_leadership(cluster, ODD);
+            lose_replicated_entries(cluster, program);
+        });
+    }
+}
+
+#[test]
+fn followers_depose_a_slow_leader_of_the_other_release() {
+    with_a_leader_of_each_release(|cluster| {
+        slow_down(cluster, ODD, 600);
+        write(cluster, 0, "slow");
+        cluster.wait_until("a node with a fast disk leads", || cluster.leader(0) != ODD);
+        write(cluster, 0, "deposed");
+        cluster.heal();
+    });
+}
+
+#[test]
+fn slow_disks_on_all_nodes_of_a_mixed_cluster_cause_no_election_loop() {
+    with_a_leader_of_each_release(|cluster| {
+        let before = term(cluster);
+        (0..3).for_each(|node| slow_down(cluster, node, 1500));
+        write(cluster, 0, "first");
+        run(let_time_pass(Duration::from_secs(5)));
+        write(cluster, ODD, "second");
+        // An overloaded test machine may cause an election of its own.
+        assert!(term(cluster) <= before + 2, "the term rose from {before} to {}", term(cluster));
+        cluster.heal();
+    });
+}
+
+#[test]
+fn a_rolled_back_follower_catches_up_from_the_log_and_a_snapshot_of_the_other_release() {
+    with_a_leader_of_each_release(|cluster| {
+        let roll_back = |while_stopped: &dyn Fn()| {
+            cluster.kill(0);
+            cluster.put_volume_back(0);
+            while_stopped();
+            cluster.restart(0);
+            cluster.wait_until_ready(0);
+            let differences = check_last(&cluster.equal_states());
+            assert!(differences.is_empty(), "the releases have different catalogs: {differences:?}");
+        };
+        cluster.equal_states();
+        cluster.copy_volume(0);
+        let site = run(Site::create(cluster));
+        roll_back(&|| {});
+
+        cluster.copy_volume(0);
+        roll_back(&|| {
+            // The log is purged only where it is larger than the snapshot, and 256 entries behind.
+            run(async {
+                let mut publisher = site.connect(ODD, &site.broker).await;
+                for _ in 0..600 {
+                    let message = Message { retain: true, ..Message::new("small", b"x", 1) };
+                    assert_eq!(publisher.try_publish_message(message).await, Outcome::Acknowledged);
+                }
+            });
+            for node in others(cluster, 0) {
+                cluster.run(node, &["node", "snapshot"]);
+            }
+        });
+        let sign = "received a snapshot from the leader";
+        cluster.node(0).wait_for_log(|line| line.contains(sign), sign);
     });
 }
 

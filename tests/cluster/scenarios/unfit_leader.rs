@@ -12,13 +12,13 @@ use rookery_harness::{
 use super::{on_own_nodes, site::others};
 use crate::nemesis::sickness::ALL_STORAGE;
 
-fn slow_down(cluster: &Cluster, node: usize, latency_ms: u64) {
+pub(super) fn slow_down(cluster: &Cluster, node: usize, latency_ms: u64) {
     let effect = Effect::Slow(Duration::from_millis(latency_ms));
     cluster.machine(node).break_disk(DiskFault { operation: Operation::Fsync, effect, path: ALL_STORAGE });
 }
 
 /// Commits a change to the catalog through `node`.
-fn write(cluster: &Cluster, node: usize, prefix: &str) {
+pub(super) fn write(cluster: &Cluster, node: usize, prefix: &str) {
     let mut attempt = 0;
     cluster.wait_until("a write succeeds", || {
         attempt += 1;
@@ -26,7 +26,7 @@ fn write(cluster: &Cluster, node: usize, prefix: &str) {
     });
 }
 
-fn term(cluster: &Cluster) -> u64 {
+pub(super) fn term(cluster: &Cluster) -> u64 {
     let mut term = None;
     cluster.wait_until("status is available", || {
         term = cluster.status(0).ok().and_then(|status| status.nodes.iter().map(|node| node.term).max());
