@@ -8,29 +8,22 @@
 //! | A vote request in term 0 returns the current vote and changes nothing | pre-vote |
 //! | A vote request that names the current vote as a transfer overrides the leader lease | [`adopt`], [`vote`] |
 //! | A higher node ID wins within a term | [`NOBODY`], leases |
-//! | A repeated vote request is granted without an fsync | [`campaign`] |
+//! | A vote counts however late it arrives | elections on slow disks |
 //! | Once a quorum has responded, a leader accepts writes for `election_timeout_max` | idle partitions, slow links |
 //! | Success of an empty append commits nothing | not sending such appends |
 //! | A failed append lets a postponed purge proceed | [`super::purge`] |
 //!
 //! The functions return `None` if the core has stopped.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::SnapshotOf;
-use openraft::{Instant as _, Membership, Raft, RaftState};
-use rookery_proto::rookery::cluster::v1 as pb;
+use openraft::{Instant as _, Raft, RaftState};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use super::leader_contact::LEADER_TIMEOUT;
-use crate::entries::convert::{self, AppendResponse};
+use crate::entries::convert::AppendResponse;
 use crate::entries::raft::{LeaderId, LogId, RaftTypes, Vote};
 
 /// A Raft ID that no node or replica has. A vote for it ends earlier terms, and any candidate of its term overrides it.
@@ -151,46 +144,8 @@ fn first_obstacle<Types: RaftTypes>(
     Ok((0..=end.index).rev().take_while(is_later).last())
 }
 
-/// Starts an election in the next term. `last` is the end of the candidate's log.
-///
-/// openraft waits a fixed time for votes, so voters with slower fsyncs could never elect anyone. With a non-zero
-/// `slack`, the same vote request is first sent through `ask`, and a quorum gets that long to persist its votes. Only
-/// the responses to openraft's own request are counted, so safety does not depend on this step.
-pub(crate) async fn campaign<Types, Response>(
-    raft: &Raft<Types, impl RaftStateMachine<Types>>,
-    last: Option<LogId>,
-    slack: Duration,
-    ask: impl Fn(u64, pb::VoteRequest) -> Response,
-) where
-    Types: RaftTypes<Membership = Membership<u64, <Types as openraft::RaftTypeConfig>::Node>>,
-    Response: Future<Output = Option<pb::VoteResponse>>,
-{
-    if !slack.is_zero() {
-        let Ok(before) = raft.with_raft_state(|state| *state.vote_ref()).await else { return };
-        let metrics = raft.metrics().borrow_watched().clone();
-        let membership = metrics.membership_config.membership();
-        let vote = Vote::new(before.leader_id.term + 1, metrics.id);
-        let request = convert::vote_request_message(&VoteRequest::<Types>::new(vote, last));
-        let mut responses: FuturesUnordered<_> = membership
-            .voter_ids()
-            .filter(|voter| *voter != metrics.id)
-            .map(|voter| ask(voter, request).map(move |response| response?.granted.then_some(voter)))
-            .collect();
-        let mut granted = BTreeSet::from([metrics.id]);
-        let sets = membership.get_joint_config();
-        let _late = timeout(slack, async {
-            while !sets.iter().all(|set| set.intersection(&granted).count() > set.len() / 2)
-                && let Some(voter) = responses.next().await
-            {
-                granted.extend(voter);
-            }
-        })
-        .await;
-        // Another election has overtaken this one.
-        if raft.with_raft_state(|state| *state.vote_ref()).await.ok() != Some(before) {
-            return;
-        }
-    }
+/// Starts an election in the next term, unless the core leads.
+pub(crate) async fn campaign<Types: RaftTypes>(raft: &Raft<Types, impl RaftStateMachine<Types>>) {
     // The metrics show when the core has stopped.
     let _stopped = raft.trigger().elect(false).await;
 }

@@ -128,21 +128,12 @@ impl Voters {
     }
 
     /// Campaigns in an unused term above `term`.
-    pub(crate) async fn campaign_beyond(&self, term: u64, slack: Duration) {
+    pub(crate) async fn campaign_beyond(&self, term: u64) {
         let before = unused_term(term, time_of_day_ms(), rand::random());
         tracing::info!(term = before + 1, "starting an election after a cluster restart");
         if assumptions::step_down_to(&self.raft, before).await {
-            self.campaign(slack).await;
+            assumptions::campaign(&self.raft).await;
         }
-    }
-
-    /// Campaigns in the next term. Voters get `slack` of additional time to fsync their votes.
-    pub(crate) async fn campaign(&self, slack: Duration) {
-        let ask = |voter, request| async move {
-            let mut client = RaftClient::new(self.channels.channel(voter, Purpose::Raft).ok()?);
-            Some(client.vote(request).await.ok()?.into_inner())
-        };
-        assumptions::campaign(&self.raft, self.history.position().0, slack, ask).await;
     }
 }
 

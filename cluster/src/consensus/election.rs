@@ -22,7 +22,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::assumptions::step_down_to;
+use super::assumptions::{campaign, step_down_to};
 use super::ballot::{Candidacy, Voters};
 use super::leader_contact::{LEADER_TIMEOUT, LeaderContact};
 use crate::interface::health::{LeaderHealth, election_slack};
@@ -94,14 +94,14 @@ impl ElectionGuard {
             match candidacy {
                 Candidacy::First | Candidacy::Ordinary if is_due && (is_first_attempt || is_timed_out) => {
                     campaigned = Some(Instant::now());
-                    self.voters.campaign(slack).await;
+                    campaign(&raft).await;
                 }
                 Candidacy::Exceptional { beyond }
                     if is_due
                         && campaigned.is_none_or(|campaigned| campaigned.elapsed() >= CAMPAIGN_INTERVAL) =>
                 {
                     campaigned = Some(Instant::now());
-                    self.voters.campaign_beyond(beyond, slack).await;
+                    self.voters.campaign_beyond(beyond).await;
                 }
                 _ => {}
             }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
@@ -145,11 +144,7 @@ async fn begin(
                 raft.metrics().borrow_watched().membership_config.membership().nodes().nth(1).is_some();
             match has_learners {
                 true => {
-                    shared
-                        .elections
-                        .voters(raft)
-                        .campaign_beyond(shared.elections.history.position().1, Duration::ZERO)
-                        .await
+                    shared.elections.voters(raft).campaign_beyond(shared.elections.history.position().1).await
                 }
                 false => raft.trigger().elect(false).await.map_err(raft_error)?,
             }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
@@ -191,32 +190,23 @@ impl ReplicaCore {
         self.spawn(|raft, _| async move { purges.request(&raft, index).await });
     }
 
-    /// Starts an election in the next term. Voters get `slack` of additional time to fsync their votes.
-    pub(super) fn campaign(&self, slack: Duration) {
+    /// Starts an election in the next term.
+    pub(super) fn campaign(&self) {
         let vote = self.log.vote();
         // openraft remains leader after losing its quorum, and would ignore the election trigger.
         let is_leader = vote.is_committed() && vote.leader_id.node_id == self.replica;
-        self.campaign_after(is_leader.then_some(vote.leader_id.term + 1), slack);
+        self.campaign_after(is_leader.then_some(vote.leader_id.term + 1));
     }
 
     /// Campaigns in the term after `term`, or after the current term.
-    pub(super) fn campaign_after(&self, term: Option<u64>, slack: Duration) {
-        let log = self.log.clone();
-        self.spawn(|raft, events| async move {
+    pub(super) fn campaign_after(&self, term: Option<u64>) {
+        self.spawn(|raft, _| async move {
             if let Some(term) = term
                 && !assumptions::step_down_to(&raft, term).await
             {
                 return;
             }
-            let ask = |voter, request| {
-                events.ask(|answer| ReplicaEvent::Call(voter, Body::Vote(request), answer)).map(|answer| {
-                    match answer {
-                        Ok(Body::Voted(response)) => Some(response),
-                        _ => None,
-                    }
-                })
-            };
-            assumptions::campaign(&raft, log.last(), slack, ask).await;
+            assumptions::campaign(&raft).await;
         });
     }
 

@@ -312,13 +312,13 @@ impl ReplicaElection {
                 core.spawn(|raft, _| async move { drop(raft.initialize(all).await) });
             }
             _ if founds || !is_due => return,
-            Candidacy::First => core.campaign(slack),
+            Candidacy::First => core.campaign(),
             // Randomized to avoid split votes.
             Candidacy::Ordinary
                 if leaderless >= CAMPAIGN_INTERVAL + slack
                     && peers.environment.random().is_multiple_of(CAMPAIGN_ODDS) =>
             {
-                core.campaign(slack);
+                core.campaign();
             }
             // A learner never campaigns, so the wait is limited.
             Candidacy::Exceptional { .. }
@@ -329,7 +329,7 @@ impl ReplicaElection {
             Candidacy::Exceptional { beyond } => {
                 let environment = &peers.environment;
                 let term = unused_term(beyond, environment.time_ms(), environment.random() as u32);
-                core.campaign_after(Some(term), slack);
+                core.campaign_after(Some(term));
             }
             Candidacy::Ordinary | Candidacy::None => return,
         }

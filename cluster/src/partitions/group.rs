@@ -22,7 +22,6 @@ use super::verify::Verifier;
 use crate::consensus::{assumptions, history};
 use crate::entries::convert::{self, AppendResponse};
 use crate::entries::raft::{LogId, Vote};
-use crate::interface::health::election_slack;
 
 pub(super) struct Group {
     pub(super) core: ReplicaCore,
@@ -274,7 +273,7 @@ impl Group {
             Body::Succession(vote) if self.core.log.vote().leader_id.node_id == caller.replica => {
                 self.election.note_leader(now);
                 if vote.node_id == self.core.replica {
-                    self.core.campaign_after(Some(vote.term), election_slack(peers.own_latency.current()));
+                    self.core.campaign_after(Some(vote.term));
                 } else {
                     self.core.adopt(Vote::new(vote.term, vote.node_id));
                 }

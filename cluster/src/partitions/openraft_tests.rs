@@ -127,7 +127,7 @@ impl Fixture {
 
     async fn candidate() -> Fixture {
         let mut fixture = Fixture::new();
-        fixture.core.campaign(Duration::ZERO);
+        fixture.core.campaign();
         fixture.settle().await;
         fixture
     }
@@ -264,15 +264,6 @@ async fn a_higher_node_id_wins_within_a_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeated_vote_request_needs_no_fsync() {
-    let mut fixture = Fixture::new();
-    assert_eq!(fixture.grants(Vote::new(1, 2)).await, Some(true));
-    fixture.is_disk_hanging = true;
-    assert_eq!(fixture.grants(Vote::new(1, 2)).await, Some(true));
-    assert_eq!(fixture.grants(Vote::new(2, 2)).await, None);
-}
-
-#[tokio::test(start_paused = true)]
 async fn late_votes_count() {
     let mut fixture = Fixture::candidate().await;
     let_time_pass(Duration::from_secs(20)).await;
@@ -283,7 +274,7 @@ async fn late_votes_count() {
 #[tokio::test(start_paused = true)]
 async fn a_candidate_or_leader_can_campaign_again_in_a_much_later_term() {
     for mut fixture in [Fixture::candidate().await, Fixture::leader().await] {
-        fixture.core.campaign_after(Some(1000), Duration::ZERO);
+        fixture.core.campaign_after(Some(1000));
         fixture.agree().await;
         assert_eq!(fixture.core.log.vote(), Vote::new_committed(1001, 1));
         assert_eq!(fixture.core.log.last().unwrap().leader_id.term, 1001);
