@@ -93,7 +93,7 @@ fn assemble(
     let machine = Machine::new(replica, pending, Arc::clone(&local_member), Arc::clone(&applied));
     let lease = peer_settings.as_ref().and_then(|settings| settings.lease).unwrap_or(LEASE_UNRECORDED);
     let (raft, view) = (watch::channel(None).0, NodeView::new(Arc::clone(&guard)));
-    let read_index = ReadIndex::new(channels.clone());
+    let read_index = ReadIndex::new();
     let leader = Leader::new(&commands.routes, &channels, &read_index);
     let membership = peer_settings.as_ref().map(|settings| {
         let context = membership::MembershipContext {

@@ -73,7 +73,7 @@ pub(crate) async fn start(
     is_only_voter: bool,
 ) -> Result<NodeTasks, ClusterStartError> {
     let mut tasks = JoinSet::new();
-    shared.read_index.begin(raft, log, shared.local_member().node_id);
+    shared.read_index.begin(raft);
     let ElectionContext { applied, leader_contact, channels, vote_recovery, .. } = &shared.elections;
     tasks.spawn(
         task::essential("recall of votes", Arc::clone(vote_recovery).run(shared.elections.voters(raft)))
