@@ -1,7 +1,7 @@
 //! The storage node's side of a scheduled [group commit](crate::interface::group_commit).
 //!
 //! The nodes propose at nearly the same time, and then the leaders replicate at nearly the same time. Two short pauses
-//! collect these messages, so that a round costs each node two fsyncs: one as a leader, and one as a follower.
+//! collect these messages, so that a round costs each node one fsync, for its own entries and the other leaders'.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) enum CommitRound {
     Urgent,
     /// Until this time, leaders collect proposals and the log is not written.
     Proposals(Instant),
-    /// Until this time, the log collects the other leaders' entries.
+    /// Until this time, the log collects the other leaders' entries and is not written.
     Appends(Instant),
 }
 
@@ -54,7 +54,7 @@ impl CommitRound {
             CommitRound::Proposals(_) => CommitRound::Appends(now + APPENDS_WAIT),
             _ => CommitRound::Idle,
         };
-        true
+        *self == CommitRound::Idle
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
             round.note_proposal(true, start + elapsed);
             round.end_turn(start + elapsed)
         });
-        assert_eq!(writes, [false, true, false, true]);
+        assert_eq!(writes, [false, false, false, true]);
     }
 
     #[test]
