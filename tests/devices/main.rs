@@ -41,6 +41,12 @@ cases!(commands {
     backup_and_restore,
 });
 
+cases!(slow_links {
+    nothing_is_written_after_its_deadline,
+    a_closing_connection_returns_its_commands,
+    neither_messages_nor_commands_starve,
+});
+
 cases!(delivery {
     order,
     repeated_without_puback,

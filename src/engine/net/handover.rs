@@ -1,6 +1,8 @@
 //! Wraps an accepted stream in the [`Transport`] that a connection actor uses.
 
+use std::io;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use super::transport::Stream;
 use super::websocket::{ClientStream, WebSockets};
@@ -30,6 +32,10 @@ impl Transport for ClientStream<Stream> {
 
     fn send_buffer_bytes(&mut self) -> usize {
         self.stream_mut().send_buffer_bytes()
+    }
+
+    fn poll_writable(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream_mut().poll_writable(task)
     }
 
     fn unread_bytes(&mut self) -> u64 {

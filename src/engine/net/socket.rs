@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
@@ -134,6 +135,31 @@ pub fn set_unsent_limited(stream: &tokio::net::TcpStream, is_limited: bool) {
 /// What the kernel would buffer without that limit. Linux grows this with the connection's congestion window.
 pub fn send_buffer_bytes(stream: &tokio::net::TcpStream) -> io::Result<usize> {
     SockRef::from(stream).send_buffer_size()
+}
+
+/// Completes when the socket would accept more data. Tokio assumes that until a write fails, so this asks the kernel.
+pub fn poll_writable(stream: &tokio::net::TcpStream, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    loop {
+        ready!(stream.poll_write_ready(task))?;
+        // An error clears tokio's readiness, so that the next round registers the waker.
+        let check = || if is_full(stream) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) };
+        if stream.try_io(tokio::io::Interest::WRITABLE, check).is_ok() {
+            return Poll::Ready(Ok(()));
+        }
+    }
+}
+
+/// A broken socket is not full, so that the next write reports its error.
+#[cfg(target_os = "linux")]
+fn is_full(stream: &tokio::net::TcpStream) -> bool {
+    use std::os::fd::AsRawFd as _;
+    let polled = uapi::c::pollfd { fd: stream.as_raw_fd(), events: uapi::c::POLLOUT, revents: 0 };
+    uapi::poll(&mut [polled], 0) == Ok(0)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_full(_stream: &tokio::net::TcpStream) -> bool {
+    false
 }
 
 /// The bytes that wait in the receive buffer.

@@ -220,6 +220,11 @@ impl Stream {
         self.inner.socket().attached().and_then(|stream| socket::send_buffer_bytes(&stream)).unwrap_or(0)
     }
 
+    /// Completes when the socket would accept more data.
+    pub fn poll_writable(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        socket::poll_writable(&*self.inner.socket().attached()?, task)
+    }
+
     /// The bytes that wait in the kernel's receive buffer.
     pub fn unread_bytes(&mut self) -> u64 {
         self.inner.socket().attached().and_then(|stream| socket::unread_bytes(&stream)).unwrap_or(0)

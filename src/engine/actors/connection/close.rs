@@ -98,8 +98,7 @@ impl ConnectionActor {
         let is_blocked = self.link.write_blocked.get();
         let is_reset = is_blocked
             && matches!(reason, CloseReason::SlowSubscriber(BacklogLimit::Memory | BacklogLimit::OwnBurst));
-        let is_graceful =
-            !is_reset && *reason != CloseReason::ConnectionLost && !self.link.is_unwritable.get();
+        let is_graceful = !is_reset && *reason != CloseReason::ConnectionLost && !self.link.is_unwritable();
         let unwritten = (is_blocked && is_graceful).then(|| flusher::take_unwritten(&mut shard, self.slot));
         self.trace_close(reason);
         match after_will {

@@ -95,7 +95,7 @@ impl ConnectionActor {
             self.count_dropped(shard);
             return None;
         }
-        let has_left = has_ended || has_disconnect || self.link.is_unwritable.get();
+        let has_left = has_ended || has_disconnect || self.link.is_unwritable();
         let (true, Phase::Live(session)) = (has_left || is_paced, &mut self.phase) else {
             return None;
         };

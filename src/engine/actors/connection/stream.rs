@@ -139,7 +139,7 @@ impl ReadStream {
         bytes_max: usize,
     ) -> Poll<Result<ReadEvent, CloseReason>> {
         let reason = match std::task::ready!(self.poll_read(task, bytes_max)) {
-            Ok((0, _)) if self.link.is_unwritable.get() => CloseReason::ConnectionLost,
+            Ok((0, _)) if self.link.is_unwritable() => CloseReason::ConnectionLost,
             Ok((0, _)) => CloseReason::StreamEnded,
             Ok((length, received)) => return Poll::Ready(Ok(ReadEvent::Bytes { length, received })),
             Err(_) => match self.link.transport.borrow().refusal() {

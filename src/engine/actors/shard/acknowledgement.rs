@@ -49,7 +49,7 @@ impl ShardState {
 
     /// Sends queued messages while the window has room.
     #[inline(never)]
-    fn send_waiting(&mut self, target: LocalSlot) {
+    pub(super) fn send_waiting(&mut self, target: LocalSlot) {
         let (limits, tick) = (self.limits.window, self.wheel.now());
         while let Some(outbox) = self.get(target) {
             let limits = outbox.window_limits(limits);

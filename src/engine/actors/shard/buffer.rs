@@ -1,7 +1,10 @@
 //! A connection's output buffer. Small packets are copied into it, and large payloads are held by reference.
 
+mod editing;
+
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -52,6 +55,12 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// How much the kernel would buffer for the client if unsent data were not limited.
     fn send_buffer_bytes(&mut self) -> usize {
         0
+    }
+
+    /// Completes when the socket itself would accept more data. A write does not tell, because TLS and WebSocket buffer
+    /// what the socket rejects.
+    fn poll_writable(&mut self, _task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     /// The bytes that wait in the kernel's receive buffer.
@@ -193,14 +202,16 @@ impl OutputBuffer {
         self.tail.capacity() + extrapolated_weight(piece_bytes, sample)
     }
 
-    /// The unwritten bytes after the first `offset`, in pieces.
-    pub fn unwritten_from(&self, offset: usize) -> impl Iterator<Item = &[u8]> {
-        let mut skipped = self.written + offset;
-        self.pieces.iter().map(Piece::as_slice).chain([self.tail.as_slice()]).map(move |piece| {
-            let start = skipped.min(piece.len());
-            skipped -= start;
-            &piece[start..]
-        })
+    /// A range of the unwritten bytes, in pieces that are not empty.
+    pub fn unwritten_in(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let (mut start, mut end) = (self.written + range.start, self.written + range.end);
+        let pieces = self.pieces.iter().map(Piece::as_slice).chain([self.tail.as_slice()]);
+        let parts = pieces.map_while(move |piece| {
+            let (is_due, part) = (start < end, start.min(piece.len())..end.min(piece.len()));
+            (start, end) = (start - part.start, end - part.end);
+            is_due.then(|| &piece[part])
+        });
+        parts.filter(|part| !part.is_empty())
     }
 
     /// Reserves `bytes` in the last piece and returns that piece. The caller must append exactly that many bytes.
@@ -337,6 +348,7 @@ impl OutputBuffer {
         Pin::new(transport).poll_write_vectored(task, &slices[..count])
     }
 
+    #[inline(always)]
     fn consume(&mut self, bytes: usize, pool: &mut BufferPool) {
         self.pending_bytes -= bytes;
         self.written += bytes;

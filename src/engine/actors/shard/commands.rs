@@ -1,7 +1,7 @@
 //! Delivers device commands to this shard's connections, and reports their status through the Raft log.
 //!
-//! A command waits outside the outbox until it can be sent immediately. In the outbox's queue, it could be sent after
-//! its deadline, or overflow the queue and close a slow session.
+//! A command waits outside the outbox until it has a packet ID and room in the output. In the outbox's queue, it could
+//! overflow the queue and close a slow session. The [`super::command_gate`] checks its deadline again at the socket.
 //!
 //! In a persistent session, a command's packet ID derives from its own ID, so that any node resends it with the same
 //! one (MQTT-4.4.0-1). Some libraries keep a record for a packet ID until it is resent.
@@ -13,6 +13,7 @@ use super::frame::{encode_acknowledged, encode_plain};
 use super::inbox::Control;
 use super::link::BacklogState;
 use super::outbox::{TakenFrom, TakenMessage};
+use super::pending_command::PendingCommand;
 use super::state::ShardState;
 use super::wheel::TICK_MS;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -29,8 +30,12 @@ use crate::store::Urgency;
 
 /// How long a command waits for its packet ID while another message has it: 30 s.
 const IDENTIFIER_WAIT_TICKS: u32 = (30_000 / TICK_MS) as u32;
+/// Commands may take this much of an outbox that messages have filled, so that a stream cannot keep them out.
+const RESERVED_BYTES: usize = 64 * 1024;
+/// The maximum number of unwritten commands in one outbox. Further ones wait outside.
+const BUFFERED_COMMANDS_MAX: usize = 256;
 
-fn target_of(handover: &Handover) -> LocalSlot {
+pub(super) fn target_of(handover: &Handover) -> LocalSlot {
     OutboxSlot::from(handover.carrier.connection).into()
 }
 
@@ -46,10 +51,11 @@ impl ShardState {
             self.write_command(&handover);
             return;
         }
+        let pending = PendingCommand::new(handover, &self.shards[usize::from(self.number)]);
         // Drop expired commands, so that the quota of open commands bounds this list even if the client reads nothing.
         let (waiting, now) = (self.commands.entry(target).or_default(), clock::now());
-        waiting.retain(|earlier| now < earlier.command.expires_at);
-        waiting.push_back(handover);
+        waiting.retain(|earlier| now < earlier.handover.command.expires_at);
+        waiting.push_back(pending);
         link.backlog.set(BacklogState::Due);
         link.wake();
     }
@@ -76,18 +82,18 @@ impl ShardState {
     #[inline]
     pub fn send_commands(&mut self, target: LocalSlot) -> BacklogState {
         let Some(mut waiting) = self.commands.remove(&target) else { return BacklogState::Over };
-        while let Some(handover) = waiting.pop_front_if(|next| self.has_room_for_command(next)) {
-            let connection = handover.carrier.connection;
-            match (self.is_wanted(&handover) && self.write_command(&handover), handover.carrier.qos) {
-                (false, _) => self.report_command(&handover, MailboxStep::Skipped(connection)),
-                (true, QoS::AtMostOnce) => self.report_command(&handover, MailboxStep::Written(connection)),
-                (true, _) => {}
+        while let Some(pending) = waiting.pop_front_if(|next| self.has_room_for_command(&next.handover)) {
+            let (handover, offset) = (&pending.handover, self.outbox_at(target.index).output_end());
+            if self.is_wanted(handover) && self.write_command(handover) {
+                self.gate_command(target, pending, offset);
+            } else {
+                self.report_command(handover, MailboxStep::Skipped(handover.carrier.connection));
             }
         }
         // Canceled commands no longer count for the quota, and would pile up for a client that reads nothing.
         if waiting.len() as u64 > 2 * self.read_catalog(|it| it.limits().commands_per_device_max).unwrap_or(0)
         {
-            waiting.retain(|handover| self.pending_command(handover).is_some());
+            waiting.retain(|it| self.pending_command(&it.handover).is_some());
         }
         if waiting.is_empty() {
             return BacklogState::Over;
@@ -108,7 +114,7 @@ impl ShardState {
     }
 
     /// Whether a command has been neither canceled nor replaced while it waited for room.
-    fn is_wanted(&self, handover: &Handover) -> bool {
+    pub(super) fn is_wanted(&self, handover: &Handover) -> bool {
         self.pending_command(handover).is_some_and(|command| command.successor().is_none())
     }
 
@@ -131,29 +137,54 @@ impl ShardState {
 
     /// Reports a closing connection's unsent commands. Otherwise the catalog would consider the QoS 0 ones sent.
     pub fn return_commands(&mut self, target: LocalSlot) {
-        for handover in self.commands.remove(&target).unwrap_or_default() {
+        self.withdraw_commands(target);
+        for PendingCommand { handover, .. } in self.commands.remove(&target).unwrap_or_default() {
             self.report_command(&handover, MailboxStep::Skipped(handover.carrier.connection));
+        }
+    }
+
+    /// Reports a call as not sent, unless it has reached the socket meanwhile.
+    pub(super) fn give_up_call(&mut self, call: &Arc<Handover>) {
+        let target = target_of(call);
+        let waiting = self.commands.get_mut(&target);
+        if waiting.and_then(|all| all.remove(all.iter().position(|it| it.is(call))?)).is_none() {
+            return self.withdraw_command(target, call);
+        }
+        self.report_command(call, MailboxStep::Skipped(call.carrier.connection));
+        if let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref()) {
+            link.note_room();
         }
     }
 
     /// Charges the command if it can be sent now.
     fn has_room_for_command(&mut self, handover: &Handover) -> bool {
-        let (limits, unwritten_max) = (self.window_limits(), self.plain_limit() / 2);
-        let tick = self.wheel.now();
-        let Some(outbox) = self.get(target_of(handover)) else { return false };
-        let unwritten_max = outbox.capped(unwritten_max);
+        let (limits, tick) = (self.window_limits(), self.wheel.now());
+        let fits = self.fits_into_output(target_of(handover), handover.command.payload.len());
+        let Some(outbox) = self.get(target_of(handover)).filter(|_| fits) else { return false };
         let keyed_window = outbox.acknowledgements.as_ref().filter(|_| outbox.feed.is_some());
         let busy_ticks =
             keyed_window.and_then(|it| it.window.identifier_busy_ticks(handover.command.id.0, tick));
         let in_flight_max = usize::from(outbox.window_limits(limits).in_flight_messages_max);
-        let ((messages, bytes), unwritten) = (outbox.queued(), outbox.output.pending_bytes());
+        let (messages, bytes) = outbox.queued();
         let has_identifier = messages < in_flight_max.min(limits.messages_max)
             && bytes <= limits.bytes_max / 2
             && busy_ticks.is_none_or(|ticks| ticks >= IDENTIFIER_WAIT_TICKS);
-        let payload_bytes = handover.command.payload.len();
-        (unwritten == 0 || unwritten + payload_bytes <= unwritten_max)
-            && if handover.carrier.qos == QoS::AtMostOnce { outbox.held.is_none() } else { has_identifier }
-            && self.spend_on_backlog(target_of(handover), payload_bytes)
+        (if handover.carrier.qos == QoS::AtMostOnce { outbox.held.is_none() } else { has_identifier })
+            && self.spend_on_backlog(target_of(handover), handover.command.payload.len())
+    }
+
+    /// Commands fill at most half of the output, which leaves the rest to messages. Beyond that they have a reserve.
+    fn fits_into_output(&mut self, target: LocalSlot, payload_bytes: usize) -> bool {
+        let half_bytes = self.plain_limit() / 2;
+        // The reserve must not close the connection of a slow client.
+        let bytes_max = self.output_limit() - self.window_limits().bytes_max / 2;
+        let Some(outbox) = self.get(target) else { return false };
+        let (half_bytes, bytes) = (outbox.capped(half_bytes), outbox.output.pending_bytes() + payload_bytes);
+        let Some(buffered) = self.buffered_commands.get(&target) else { return bytes <= bytes_max };
+        let is_in_reserve =
+            || payload_bytes + buffered.iter().map(|it| it.bytes).sum::<usize>() <= RESERVED_BYTES;
+        buffered.len() < BUFFERED_COMMANDS_MAX
+            && (bytes <= half_bytes || bytes <= bytes_max && is_in_reserve())
     }
 
     /// Writes a command to the outbox. Returns false if it has expired or exceeds the client's Maximum Packet Size.
@@ -173,7 +204,10 @@ impl ShardState {
         let is_written = if qos == QoS::AtMostOnce {
             let (shared, before) =
                 (encode_plain(&mut scratch, &handover.name, &message, &options, false), self.bytes);
-            self.deliver_plain(target, &scratch, &shared);
+            match handover.is_for_view {
+                true => self.deliver_plain(target, &scratch, &shared),
+                false => self.deliver_plain_beyond_limit(target, &scratch, &shared),
+            }
             self.bytes > before
         } else {
             let mut frame = encode_acknowledged(&mut scratch, &handover.name, &message, &options, false);

@@ -57,7 +57,7 @@ impl ShardState {
             link.request_close(*reason);
             return;
         }
-        if link.is_unwritable.get() && !link.should_read_ahead() {
+        if link.is_unwritable() && !link.should_read_ahead() {
             // The packets of a client that has left have taken too long.
             link.request_close(CloseReason::ConnectionLost);
             return;

@@ -84,6 +84,19 @@ impl ShardState {
         self.mark_dirty(target.index);
     }
 
+    /// As [`Self::deliver_plain`], for a packet whose sender has its own limit.
+    pub(super) fn deliver_plain_beyond_limit(
+        &mut self,
+        target: LocalSlot,
+        head: &[u8],
+        payload: &SharedPayload,
+    ) {
+        let Some(outbox) = self.get(target) else { return };
+        let usual_bytes = std::mem::replace(&mut outbox.send_limits.unchecked_bytes, usize::MAX);
+        self.deliver_plain(target, head, payload);
+        self.outbox_at(target.index).send_limits.unchecked_bytes = usual_bytes;
+    }
+
     /// Counts and reports a QoS 0 message that does not fit into a connection's outbox.
     #[cold]
     pub(super) fn drop_plain(&mut self, target: LocalSlot) {

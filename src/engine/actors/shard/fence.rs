@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::inbox::Control;
 use super::link::Link;
+use super::link::WriteMode;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;
@@ -85,7 +86,7 @@ impl ShardState {
     pub fn keep_for_remainder(&mut self, target: LocalSlot) {
         let Some(outbox) = self.get(target) else { return };
         let Some(link) = outbox.link.clone() else { return };
-        link.is_unwritable.set(true);
+        link.write_mode.set(WriteMode::Unwritable);
         outbox.ended_by.clear();
         self.release_responses(target);
         self.mark_dirty(target.index);

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::future::Future;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::buffer::OutputBuffer;
 use super::inbox::Control;
-use super::link::Link;
+use super::link::{Link, WriteMode};
 use super::pause::PauseReason;
 use super::state::ShardState;
 use super::waiters::ConnectionWork;
@@ -247,6 +248,9 @@ fn apply(shard: &mut ShardState, control: Control) {
             shard.feeds().note_no_backlog(target, consumed_through)
         }
         Control::Command(handover) => shard.take_command(handover),
+        Control::AdvanceCall(handover) => shard.advance_call(&handover),
+        Control::GiveUpCall(handover) => shard.give_up_call(&handover),
+        Control::WindowFreed(target) => shard.refill_window(target),
         Control::NextRound => shard.next_round(),
         Control::ReportProgress => shard.report_progress(),
         Control::Resume(target, reason) => {
@@ -325,17 +329,63 @@ fn write_output(shard: &mut ShardState, index: u32) {
     let outbox = shard.outbox_at(index);
     outbox.dirty = false;
     let Some(link) = outbox.link.clone() else { return };
-    if link.is_unwritable.get() {
-        return discard_output(shard, index);
+    if link.write_mode.get() != WriteMode::Plain {
+        return write_gated(shard, index, &link);
     }
     if link.is_traced() {
-        outbox.trace_output(&link);
+        outbox.trace_output(&link, outbox.output.pending_bytes());
     }
     let mut output = std::mem::take(&mut outbox.output);
     let waker = link.waker();
     let mut task = Context::from_waker(&waker);
     let mut written = 0;
     let result = output.write(&mut **link.transport.borrow_mut(), &mut shard.pool, &mut task, &mut written);
+    finish_write(shard, index, &link, output, written, &result);
+}
+
+/// Writes an output with device commands, and stops before each until the socket has room for it. Discards the output
+/// of a client that has left.
+#[cold]
+#[inline(never)]
+fn write_gated(shard: &mut ShardState, index: u32, link: &Link) {
+    if link.is_unwritable() {
+        return discard_output(shard, index);
+    }
+    let target = LocalSlot { index, generation: shard.outbox_at(index).generation };
+    while let Some(bytes) = shard.bytes_before_gate(target) {
+        let outbox = shard.outbox_at(index);
+        if link.is_traced() {
+            outbox.trace_output(link, bytes);
+        }
+        let (mut output, mut written) = (std::mem::take(&mut outbox.output), 0);
+        let result = {
+            let (waker, mut transport) = (link.waker(), link.transport.borrow_mut());
+            let mut task = Context::from_waker(&waker);
+            match output.write_first(bytes, &mut **transport, &mut shard.pool, &mut task, &mut written) {
+                Poll::Ready(Ok(())) => transport.poll_writable(&mut task),
+                unfinished => unfinished,
+            }
+        };
+        finish_write(shard, index, link, output, written, &result);
+        if !matches!(result, Poll::Ready(Ok(()))) {
+            return;
+        }
+        shard.open_gate(target);
+    }
+    link.write_mode.set(WriteMode::Plain);
+    write(shard, index);
+}
+
+/// Puts back the `output` that a write has taken from its outbox, and accounts for the result.
+#[inline(always)]
+fn finish_write(
+    shard: &mut ShardState,
+    index: u32,
+    link: &Link,
+    output: OutputBuffer,
+    written: usize,
+    result: &Poll<io::Result<()>>,
+) {
     let tick = shard.tick();
     let outbox = shard.outbox_at(index);
     outbox.output = output;
@@ -354,7 +404,7 @@ fn write_output(shard: &mut ShardState, index: u32) {
         link.note_room();
     }
     if let Poll::Ready(Err(_)) = result {
-        write_failed(shard, index, &link);
+        write_failed(shard, index, link);
     }
 }
 
@@ -367,7 +417,7 @@ fn write_failed(shard: &mut ShardState, index: u32, link: &Link) {
         return;
     }
     let target = LocalSlot { index, generation: shard.outbox_at(index).generation };
-    link.is_unwritable.set(true);
+    link.write_mode.set(WriteMode::Unwritable);
     link.wake();
     shard.release_responses(target);
     shard.schedule_check(target, DEPARTED_TICKS_MAX);
@@ -376,6 +426,8 @@ fn write_failed(shard: &mut ShardState, index: u32, link: &Link) {
 
 #[cold]
 fn discard_output(shard: &mut ShardState, index: u32) {
+    let generation = shard.outbox_at(index).generation;
+    shard.withdraw_commands(LocalSlot { index, generation });
     let output = std::mem::take(&mut shard.outbox_at(index).output);
     shard.note_lost(output.pending_bytes());
 }

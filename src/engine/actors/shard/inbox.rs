@@ -260,6 +260,12 @@ pub enum Control {
     Queued(Vec<PendingSlot>, Vec<(LocalSlot, Recorded)>),
     /// The catalog has assigned a device command to a connection.
     Command(Arc<Handover>),
+    /// A call has waited for long enough to overtake messages.
+    AdvanceCall(Arc<Handover>),
+    /// The timeout of a call is near, and its connection has not written it.
+    GiveUpCall(Arc<Handover>),
+    /// A withdrawn command has freed its packet ID.
+    WindowFreed(LocalSlot),
     /// The next page of the connection's queue.
     Fed(LocalSlot, QueuePage),
     /// A page of this many bytes has arrived while the node had no credit.

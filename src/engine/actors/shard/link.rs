@@ -40,6 +40,16 @@ pub enum ResponseGate {
     Awaited,
 }
 
+/// How the flusher treats a connection's output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteMode {
+    Plain,
+    /// The output has device commands, which are checked when they reach the socket ([`super::command_gate`]).
+    Gated,
+    /// The client has left, as a failed write shows. Output is discarded, but what the client has sent is still read.
+    Unwritable,
+}
+
 /// The pacing state of a new connection, whose reads are rationed until it has a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadTurn {
@@ -111,8 +121,7 @@ pub struct Link {
     claims: [Cell<CreditClaim>; 3],
     /// The outbox has bytes that the socket did not take.
     pub write_blocked: Cell<bool>,
-    /// The client has left, as a failed write shows. Output is discarded, but what the client has sent is still read.
-    pub is_unwritable: Cell<bool>,
+    pub write_mode: Cell<WriteMode>,
     /// The transport has reported the end of the stream, or an error.
     pub has_input_ended: Cell<bool>,
     /// The tick at which `has_unreported_drop` was last set.
@@ -154,7 +163,7 @@ impl Link {
             awaits_memory: Cell::new(false),
             claims: Default::default(),
             write_blocked: Cell::new(false),
-            is_unwritable: Cell::new(false),
+            write_mode: Cell::new(WriteMode::Plain),
             has_input_ended: Cell::new(false),
             drop_noted_tick: Cell::new(None),
             has_unreported_drop: Cell::new(false),
@@ -166,6 +175,10 @@ impl Link {
             cleared_keys: Cell::default(),
             publish_watcher: OnceCell::new(),
         }
+    }
+
+    pub fn is_unwritable(&self) -> bool {
+        self.write_mode.get() == WriteMode::Unwritable
     }
 
     #[inline]
@@ -252,7 +265,7 @@ impl Link {
     /// No SUBSCRIBE is under way while responses wait for the backlog, or while a PUBLISH waits.
     pub fn may_send_backlog(&self) -> bool {
         let is_stopped = self.paused.get().is_some_and(|it| !it.reads_ahead()) || self.is_draining.get();
-        !self.is_unwritable.get() && (!is_stopped || self.responses.get() != ResponseGate::Open)
+        !self.is_unwritable() && (!is_stopped || self.responses.get() != ResponseGate::Open)
     }
 
     /// Whether the connection must pause before it responds. If so, it is resumed when its backlog has started.

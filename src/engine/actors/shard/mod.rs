@@ -19,7 +19,8 @@
 //!   [`persistent_shared_subscriptions`] serve shared subscriptions without and with queues. A
 //!   [`plain_assignment`] carries a QoS 0 message to a member on another thread.
 //! - [`resumption`] holds back the responses of a resumed session until its backlog has started.
-//! - [`commands`] delivers device commands. [`pacing`] keeps a reconnecting fleet from stalling other clients.
+//! - [`commands`] delivers device commands, and the [`command_gate`] checks each [`pending_command`] at the socket.
+//! - [`pacing`] keeps a reconnecting fleet from stalling other clients.
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
 //!   lease. [`revocation_scan`] closes connections with revoked certificates.
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
@@ -41,6 +42,7 @@ mod batches;
 pub mod buffer;
 mod census;
 mod clean_shared_subscriptions;
+mod command_gate;
 mod commands;
 mod components;
 pub mod counters;
@@ -64,6 +66,7 @@ pub mod outbox;
 mod pacing;
 pub mod pause;
 mod paused_tenants;
+mod pending_command;
 mod persistent_shared_subscriptions;
 mod plain_assignment;
 mod publish_pace;

@@ -113,7 +113,7 @@ fn a_connection_whose_client_has_left_reads_on_for_a_limited_time() {
     link.is_live.set(true);
     shard.answer_publish(slot, puback(PacketIdentifier::FIRST), 0, 10);
     turn(&mut shard);
-    assert_eq!((link.is_unwritable.get(), link.is_closing(), shard.bytes), (true, false, 0));
+    assert_eq!((link.is_unwritable(), link.is_closing(), shard.bytes), (true, false, 0));
     tick(&mut shard, 21);
     assert_eq!(link.take_close(), Some(CloseReason::ConnectionLost));
 }

@@ -13,6 +13,7 @@ use super::link::Link;
 use super::outbox::Outbox;
 use super::pause::PauseReason;
 use super::paused_tenants::PausedTenants;
+use super::pending_command::{BufferedCommand, PendingCommand};
 use super::sample::Sampler;
 use super::sent_wills::Wills;
 use super::waiters::ShardCredit;
@@ -25,7 +26,6 @@ use crate::actors::message::route_cache::RouteCache;
 use crate::actors::space::traffic::TenantKey;
 use crate::clock;
 use crate::domain::catalog::RevocationTable;
-use crate::domain::device_command::Handover;
 use crate::domain::memory::{CONNECTION_BYTES, SOCKET_BUFFER_BYTES};
 use crate::domain::timestamp::Timestamp;
 use crate::domain::window::WindowLimits;
@@ -77,8 +77,10 @@ pub struct ShardState {
     pub(super) queueing: Queueing,
     /// The shared subscriptions that have members on this shard.
     pub(super) groups: ShardSharedSubscriptions,
-    /// Device commands that wait to be sent, by connection.
-    pub(super) commands: BTreeMap<LocalSlot, VecDeque<Arc<Handover>>>,
+    /// Device commands that wait for room in an outbox, by connection.
+    pub(super) commands: BTreeMap<LocalSlot, VecDeque<PendingCommand>>,
+    /// Device commands that wait in an outbox, by connection.
+    pub(super) buffered_commands: BTreeMap<LocalSlot, VecDeque<BufferedCommand>>,
     /// Bulk work that is deferred so that it does not stall other clients.
     pub(super) pacing: Pacing,
     /// Wakes the scan for revoked certificates, which starts with the first CRL.
@@ -137,6 +139,7 @@ impl ShardState {
             queueing: Queueing::default(),
             groups: ShardSharedSubscriptions::default(),
             commands: BTreeMap::new(),
+            buffered_commands: BTreeMap::new(),
             pacing: Pacing::default(),
             revocations: None,
             congested: false,
@@ -243,6 +246,7 @@ impl ShardState {
         }
         self.persistent_shared_subscriptions().give_back_all(&mut ended);
         self.commands.remove(&slot.into());
+        self.buffered_commands.remove(&slot.into());
         self.clean_shared_subscriptions().pass_on_all(slot.into(), &ended);
         self.forget_sample(LocalSlot::from(slot));
         self.free.push(slot.index);

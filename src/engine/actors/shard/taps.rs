@@ -60,18 +60,20 @@ impl ShardState {
 
 impl Outbox {
     /// The offset in the connection's output stream after the last buffered packet.
-    fn output_end(&self) -> u64 {
+    pub(super) fn output_end(&self) -> u64 {
         self.meters.sent.bytes + self.output.pending_bytes() as u64
     }
 
-    /// Traces the packets that were buffered since the last write.
+    /// Traces the packets among the first `bytes` of the output that were buffered since the last write.
     #[cold]
     #[inline(never)]
-    pub(super) fn trace_output(&self, link: &Link) {
+    pub(super) fn trace_output(&self, link: &Link, bytes: usize) {
         link.with_tap(|tap| {
-            let traced_bytes = tap.output_offset.saturating_sub(self.meters.sent.bytes);
-            tap.record_output(self.output.unwritten_from(traced_bytes as usize), link.version.get());
-            tap.output_offset = self.output_end();
+            let traced_bytes = tap.output_offset.saturating_sub(self.meters.sent.bytes) as usize;
+            if traced_bytes < bytes {
+                tap.record_output(self.output.unwritten_in(traced_bytes..bytes), link.version.get());
+                tap.output_offset = self.meters.sent.bytes + bytes as u64;
+            }
         });
     }
 }
