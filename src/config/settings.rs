@@ -174,8 +174,9 @@ settings! {
         /// QoS 1 publishes of one connection that wait for the disk or for other nodes; above it the socket is not
         /// read.
         storing_messages_max: usize = 1000, POSITIVE;
-        /// MQTT 5 topic aliases that a client is offered.
-        topic_aliases_max: u16 = 10, 0..=10;
+        /// MQTT 5 topic aliases that a client is offered. None: 10, but 0 if the client may resend its messages on
+        /// another connection.
+        topic_aliases_max: Option<u16> = None;
         /// Bytes in flight to one other node above which its publishers are not read; QoS 0 messages are dropped for a
         /// node that cannot be reached.
         node_backlog_bytes_max: usize = 32 * 1024 * 1024, BACKLOG_BYTES;
@@ -352,6 +353,7 @@ impl Raw {
             self.listen.check(),
             self.security.check(),
             self.limits.check(),
+            self.limits.check_optional(),
             self.quotas.check(),
             self.queues.check(),
             self.outputs.check(),
@@ -363,6 +365,12 @@ impl Raw {
 }
 
 impl Limits {
+    /// Reports the stated values of optional keys that are out of range.
+    fn check_optional(&self) -> Vec<Problem> {
+        let aliases = self.topic_aliases_max.and_then(|max| outside("limits.topic_aliases_max", max, 0..=10));
+        aliases.into_iter().collect()
+    }
+
     /// Time from the TCP connection to the end of the TLS handshake.
     pub fn handshake_timeout(&self) -> Duration {
         Duration::from_secs(self.handshake_timeout_s)

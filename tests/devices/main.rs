@@ -47,6 +47,8 @@ cases!(slow_links {
     neither_messages_nor_commands_starve,
 });
 
+cases!(topic_aliases { only_clients_that_never_resend_get_aliases });
+
 cases!(delivery {
     order,
     repeated_without_puback,

@@ -56,7 +56,7 @@ fn exchange(program: &str, library: &str) {
     carry_out(node(), program, library, &[("ssl", "mqtts"), ("wss", "mqtts"), ("ws", "mqtt")]);
 }
 
-/// Paho resends its messages with the topic aliases of the previous connection, and was locked out after one drain.
+/// Paho resends its messages with the topic aliases of the previous connection, which lost them.
 #[test]
 fn paho_survives_a_drain() {
     let node = Node::start(binary());
@@ -74,7 +74,7 @@ fn paho_survives_a_drain() {
             script::finish(command.arg("--data-dir").arg(node.data_directory()), "");
         }
     });
-    assert!(counter("rookery_publishes_refused_total") > 0, "messages with an alias were in flight");
+    assert_eq!(counter("rookery_publishes_refused_total"), 0, "a persistent session gets no aliases");
 }
 
 #[test]

@@ -51,8 +51,8 @@ pub struct ConnectionSettings {
     pub properties_bytes_max: usize,
     /// Maximum number of publishes of one connection that wait for the disk or for other nodes.
     pub storing_messages_max: usize,
-    /// The number of MQTT 5 topic aliases that CONNACK offers.
-    pub topic_aliases_max: u16,
+    /// The number of MQTT 5 topic aliases that CONNACK offers, if the operator has stated it.
+    pub topic_aliases_max: Option<u16>,
     /// How often one connection of a device may publish (U-M11).
     pub device_rate: Option<Rate>,
     /// How often the clients of a broker together may publish on this node.

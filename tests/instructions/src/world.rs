@@ -161,7 +161,7 @@ fn connection_settings() -> ConnectionSettings {
         properties_bytes_max: 8192,
         payload_bytes_max: 4096,
         storing_messages_max: 1000,
-        topic_aliases_max: 10,
+        topic_aliases_max: None,
         device_rate: None,
         broker_rate: None,
         partitions: 1,

@@ -79,8 +79,8 @@ const KEPT: &[Case] = &[
     (
         "3.2.2.3.2",
         "CONNACK names the expiry if it is less than the client has asked for",
-        "a > 10 'MQTT' 05 c0 003c {11 ffffffff} 'k7' LOGIN; a < 20 00 00 {11 00093a80 21 03e8 27 00040006 22 000a}
-         c > 10 'MQTT' 05 c0 003c {11 0000003c} 'k7' LOGIN; c < 20 01 00 {21 03e8 27 00040006 22 000a}",
+        "a > 10 'MQTT' 05 c0 003c {11 ffffffff} 'k7' LOGIN; a < 20 00 00 {11 00093a80 21 03e8 27 00040006}
+         c > 10 'MQTT' 05 c0 003c {11 0000003c} 'k7' LOGIN; c < 20 01 00 {21 03e8 27 00040006}",
     ),
 ];
 
@@ -151,8 +151,8 @@ fn a_pubrel_of_version_3_1_is_repeated_with_dup() {
 
 #[test]
 fn connack_says_so_where_no_session_is_kept() {
-    let twice = "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a}
-                 b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006 22 000a}
+    let twice = "a > 10 'MQTT' 05 c2 003c {11 0000003c} 'x' LOGIN; a < 20 00 00 {11 00000000 21 03e8 27 00040006}
+                 b > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; b < 20 00 00 {11 00000000 21 03e8 27 00040006}
                  b > e0 00 {11 0000003c}; b closed; c > 10 'MQTT' 05 c0 003c {11 0000003c} 'x' LOGIN; c < 20 00 00 ..";
     run(async {
         let fixture = fixture().await;

@@ -23,6 +23,7 @@ use super::connect_fields::{asked_expiry_s, reason, will_of, without_query};
 use super::publish::receive_maximum;
 use super::refuse::{announced_packet_bytes, is_bridge_state};
 use super::session::{LiveSession, PersistentAttachment};
+use super::topic_aliases;
 use super::{ConnectionActor, Flow, Phase, departure};
 use crate::actors::address::post::offer;
 use crate::actors::address::slot::OutboxSlot;
@@ -460,7 +461,10 @@ impl ConnectionActor {
             receive_maximum: Some(receive_maximum(&self.environment)),
             packet_bytes_max: u32::try_from(announced_packet_bytes(&self.environment.settings)).ok(),
             assigned_client_id: assigned.as_deref(),
-            topic_alias_maximum: self.environment.settings.topic_aliases_max,
+            topic_alias_maximum: topic_aliases::offered(
+                self.environment.settings.topic_aliases_max,
+                !connecting.clean_start || connecting.session_expiry_s > 0,
+            ),
             ..ConnackProperties::default()
         };
         let version = self.link.version.get();

@@ -105,7 +105,7 @@ impl World {
             payload_bytes_max: 4096,
             properties_bytes_max: 1024,
             storing_messages_max: 10,
-            topic_aliases_max: 10,
+            topic_aliases_max: None,
             device_rate: None,
             broker_rate: None,
             partitions: 1,

@@ -9,6 +9,12 @@ use crate::mqtt::violation::Violation;
 /// resend a packet from a connection that offered more.
 const TOPIC_ALIAS_MAX: u16 = 10;
 
+/// How many aliases CONNACK offers. Some libraries resend a message with the alias of an earlier connection, which
+/// loses the message. So a client that wants to keep its session gets none, unless the operator has `stated` a number.
+pub fn offered(stated: Option<u16>, keeps_session: bool) -> u16 {
+    stated.unwrap_or(if keeps_session { 0 } else { TOPIC_ALIAS_MAX })
+}
+
 /// The topics of one client, by alias.
 #[derive(Debug, Default, Clone)]
 pub struct TopicAliases {
