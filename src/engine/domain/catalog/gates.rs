@@ -157,3 +157,10 @@ impl Gate {
     /// Before: 16, and the catalog did not record whether the operator had set that value.
     pub const MORE_OUTPUTS: Self = Self::since(11);
 }
+
+/// Format 12, release 0.12.0: calls.
+impl Gate {
+    /// Pending calls have their own quota, and finished ones are displaced before commands and never displace one.
+    /// Before: calls and commands shared both limits.
+    pub const SEPARATE_CALLS: Self = Self::since(12);
+}

@@ -220,7 +220,8 @@ impl Catalog {
     /// Checks the quotas for a new command. Returns the commands that it replaces, which do not count toward the
     /// quotas.
     fn check_room_for(&self, device: &DeviceId, new: &MailboxCommand) -> Result<Vec<CommandId>, Rejection> {
-        let open = self.mailboxes.pending(device);
+        let is_separate = self.has(Gate::SEPARATE_CALLS);
+        let open = self.mailboxes.pending(device).filter(|it| !is_separate || it.is_call() == new.is_call());
         // Superseded commands on a dead connection must not keep the latest one out.
         let is_full = open.clone().count() as u64 >= self.limits.commands_per_device_max;
         let is_replaced = |it: &&Arc<MailboxCommand>| {
@@ -277,6 +278,22 @@ impl Catalog {
         quota.max(DONE_PER_DEVICE_MIN)
     }
 
+    /// The finished command or call that makes room for `newest`, if the device has too many. Calls use the room that
+    /// commands leave, and at least [`DONE_PER_DEVICE_MIN`] places of their own.
+    fn surplus_of_history(&self, device: &DeviceId, newest: CommandId) -> Option<CommandId> {
+        let (count, max) = (self.mailboxes.finished_count(device), self.done_per_device_max());
+        let finished = (count > max).then(|| self.mailboxes.of(device).iter().filter(|it| it.is_done()))?;
+        let is_call = match finished.clone().filter(|it| it.is_call()).count() as u64 {
+            _ if !self.has(Gate::SEPARATE_CALLS) => None,
+            calls if count - calls > max => Some(false),
+            calls if calls > DONE_PER_DEVICE_MIN => Some(true),
+            _ => return None,
+        };
+        let others =
+            finished.filter(|it| it.id != newest && is_call.is_none_or(|is_call| it.is_call() == is_call));
+        others.min_by_key(|it| it.done_at).map(|it| it.id)
+    }
+
     /// Whether a command is in flight, and must not be sent again once `new` is accepted.
     fn is_superseded(&self, older: &MailboxCommand, new: &MailboxCommand) -> bool {
         self.has(Gate::WITHDRAWAL_OF_SENT_COMMANDS)
@@ -315,10 +332,7 @@ impl Catalog {
             self.note_command(device, &command, events);
             self.settle_bulk_command(device, &command);
             events.push(Event::CommandDone { device: device.clone(), command: Arc::clone(&command) });
-            let others = self.mailboxes.of(device).iter().filter(|it| it.is_done() && it.id != id);
-            if self.mailboxes.finished_count(device) > self.done_per_device_max()
-                && let Some(oldest) = others.min_by_key(|it| it.done_at).map(|it| it.id)
-            {
+            if let Some(oldest) = self.surplus_of_history(device, id) {
                 self.displace_command(device, oldest, command.created_at);
             }
             self.evict_finished_commands(command.created_at);
@@ -331,7 +345,9 @@ impl Catalog {
         while self.command_totals().1 > self.limits.command_bytes_max
             && let Some((device, id)) = self.command_to_evict()
         {
-            self.displace_command(&device, id, now);
+            let calls = self.mailboxes.of(&device).iter().filter(|it| it.is_call() && it.is_done());
+            let call = self.has(Gate::SEPARATE_CALLS).then(|| calls.min_by_key(|it| it.done_at)).flatten();
+            self.displace_command(&device, call.map_or(id, |call| call.id), now);
         }
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Fixture;
-use super::mailbox::report;
+use super::mailbox::{report, send};
 use super::persistent::at;
 use super::sessions::{fixture, id};
 use crate::domain::catalog::{
@@ -114,4 +114,42 @@ fn a_call_without_room_for_its_outcome_is_rejected() {
     let full = Rejection::TooMany { limit: Limit::CommandBytes, max: 3000 };
     assert_eq!(fixture.apply(call(100, true)), Err(full));
     assert!((1..=accepted).all(|number| fixture.outcome(number) == Some(NotSent(Offline))));
+}
+
+/// Polling a device with calls erased the outcome of its commands.
+#[test]
+fn no_number_of_calls_displaces_a_command() {
+    for (format, calls_of_ten) in [(11, 9), (12, 9), (12, 8), (12, 7), (12, 4)] {
+        let (mut fixture, mut sent) = (fixture().in_format(format), Vec::new());
+        for number in 0..400 {
+            if number * 7 % 10 < calls_of_ten {
+                fixture.take(call(number, true));
+            } else {
+                fixture.take(send(number, 1));
+                fixture.take(report(number, 1, MailboxStep::Cancel));
+                sent.push(CommandId(number));
+            }
+        }
+        let (calls, commands): (Vec<_>, Vec<_>) =
+            fixture.catalog.commands_of(&DeviceId::new("d1")).iter().partition(|it| it.is_call());
+        let keeps_newest = commands.iter().map(|it| &it.id).eq(&sent[sent.len().saturating_sub(100)..]);
+        assert_eq!(keeps_newest, format == 12, "{calls_of_ten} calls of ten");
+        assert_eq!(
+            calls.len(),
+            (100 - commands.len()).max(if format == 12 { 20 } else { 0 }),
+            "{calls_of_ten} calls of ten"
+        );
+    }
+}
+
+/// A full mailbox rejected the calls to a connected device.
+#[test]
+fn pending_calls_and_commands_have_separate_quotas() {
+    let mut fixture = fixture();
+    fixture.listen(id(1, 0), "a", QoS::AtLeastOnce);
+    for number in 0..100 {
+        [send(number, 1), call(100 + number, true)].into_iter().for_each(|it| fixture.take(it));
+    }
+    let full = Err(Rejection::TooMany { limit: Limit::CommandsPerDevice, max: 100 });
+    assert_eq!([fixture.apply(send(200, 1)), fixture.apply(call(201, true))], [full.clone(), full]);
 }
