@@ -14,6 +14,7 @@
 //! * [`queue_reports`], [`member_reports`] and [`output_reports`] fetch backlogs and counters from partitions and
 //!   nodes.
 //! * [`partitions`], [`problems`], [`warnings`] and [`usage`] compute health and resource usage.
+//! * [`waiting`] shares the node between the requests that wait, and the layer [`slow_requests`] finds some of them.
 //! * [`rebalance`] plans how to spread clients over the nodes.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
@@ -59,12 +60,14 @@ pub mod request_id;
 mod rest;
 mod revivals;
 pub mod server;
+mod slow_requests;
 mod small_frames;
 pub mod sso;
 mod tracing;
 pub mod update_mask;
 pub mod usage;
 pub mod validate;
+pub mod waiting;
 pub mod warnings;
 
 pub use grpc::call::Backend;

@@ -8,10 +8,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Extensions;
 
 use super::small_frames::{MergingStream, StreamBacklog};
+use super::waiting::ConnectionPlace;
 
 struct ApiConnection {
     peer: Peer,
     backlog: Arc<StreamBacklog>,
+    place: Arc<ConnectionPlace>,
 }
 
 /// Prepares an accepted stream for the server.
@@ -21,12 +23,21 @@ pub fn connection(
 ) -> Connection {
     let backlog = Arc::default();
     let stream = MergingStream::new(stream, Arc::clone(&backlog));
-    Connection::new(stream, peer, ConnectionInfo::new(ApiConnection { peer: Peer(peer), backlog }))
+    Connection::new(
+        stream,
+        peer,
+        ConnectionInfo::new(ApiConnection { peer: Peer(peer), backlog, place: Arc::default() }),
+    )
 }
 
 /// The backlog of the connection that a request came on.
 pub(super) fn stream_backlog(extensions: &Extensions) -> Arc<StreamBacklog> {
     ConnectionInfo::get::<ApiConnection>(extensions).map(|it| Arc::clone(&it.backlog)).unwrap_or_default()
+}
+
+/// The place of a request's connection among those that wait.
+pub(super) fn connection_place(extensions: &Extensions) -> Arc<ConnectionPlace> {
+    ConnectionInfo::get::<ApiConnection>(extensions).map(|it| Arc::clone(&it.place)).unwrap_or_default()
 }
 
 /// The caller's address, which the listener attaches to each connection.

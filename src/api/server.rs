@@ -94,6 +94,7 @@ use super::iam::CatalogTokens;
 use super::middleware::MiddlewareLayer;
 use super::reflection;
 use super::rest::RestLayer;
+use super::slow_requests::SlowRequests;
 use super::tracing::TraceLayer;
 use rookery_proto::rookery::devices::v1::alarm_service_server::AlarmServiceServer;
 use rookery_proto::rookery::devices::v1::authority_service_server::AuthorityServiceServer;
@@ -192,6 +193,7 @@ pub async fn serve(
         .layer(MiddlewareLayer(Admission::new(&backend.budget, limits.request_bytes_max)))
         .layer(rest)
         .layer(AccessLayer::new(bearers, backend.auditor, limits.request_bytes_max))
+        .layer(MiddlewareLayer(SlowRequests::new(&backend.waiting)))
         .layer(TraceLayer)
         .service(services);
     let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();

@@ -38,6 +38,7 @@ use super::parts::ListenerParts;
 use super::setup::certificates::CertificateWatch;
 use super::setup::{descriptors, first_start};
 use crate::api::audit::Auditor;
+use crate::api::waiting::WaitingRequests;
 use crate::api::{self, Backend, ServerLimits};
 use crate::config::Config;
 use crate::ops;
@@ -156,7 +157,7 @@ pub async fn open(
     if let Some(listener) = api {
         listeners.addresses.push(("api", listener.local_address()));
         let ready = health::readiness(parts, &certificate_state);
-        serve_api(&mut listeners, listener, parts, ready, (service, acceptor), stopped.clone());
+        serve_api(&mut listeners, (listener, shares.api), parts, ready, (service, acceptor), stopped.clone());
     }
     if let Some(listener) = ops {
         listeners
@@ -247,7 +248,7 @@ async fn until_stopped(mut stopped: watch::Receiver<bool>) {
 
 fn serve_api(
     listeners: &mut Listeners,
-    listener: Listener,
+    (listener, connections_max): (Listener, usize),
     parts: &ListenerParts<'_>,
     ready: Checks,
     (service, acceptor): (&Runtime, &Runtime),
@@ -271,6 +272,7 @@ fn serve_api(
         auditor: Arc::new(Auditor::new(parts.audit_log.clone())),
         logins: Arc::clone(parts.logins),
         budget: Arc::clone(parts.environment.budget()),
+        waiting: Arc::new(WaitingRequests::new(connections_max as u64)),
     };
     let streams = stream::unfold(receiver, async |mut receiver| {
         loop {

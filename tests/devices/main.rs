@@ -49,6 +49,8 @@ cases!(slow_links {
 
 cases!(topic_aliases { only_clients_that_never_resend_get_aliases });
 
+cases!(waiting { calls_and_long_polls_leave_room, live_views_and_traces_leave_room });
+
 cases!(delivery {
     order,
     repeated_without_puback,

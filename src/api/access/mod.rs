@@ -12,7 +12,7 @@
 
 pub mod decision;
 #[cfg(test)]
-mod fixture;
+pub(super) mod fixture;
 mod message;
 pub mod method;
 mod named;

@@ -28,9 +28,11 @@ use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::SessionOpener;
 use crate::api::operators::Operators;
+use crate::api::peer;
 use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
 use crate::api::sso::counters::LoginCounters;
 use crate::api::validate::{Alphabet, FieldViolation, check_in};
+use crate::api::waiting::{ConnectionPlace, WaitKind, WaitPermit, Waiter, WaitingRequests};
 
 /// Longest idempotency key, in bytes. Yandex clients send UUIDs.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
@@ -63,6 +65,8 @@ pub struct Backend {
     pub logins: Arc<LoginCounters>,
     /// The node's memory budget.
     pub budget: Arc<MemoryBudget>,
+    /// The requests that wait on this node.
+    pub waiting: Arc<WaitingRequests>,
 }
 
 /// An accepted call: authenticated, authorized and valid by the annotated rules.
@@ -75,6 +79,7 @@ pub struct Call {
     idempotency_key: Option<IdempotencyKey>,
     /// The caller's gRPC timeout, if any.
     pub timeout: Option<Duration>,
+    connection: Arc<ConnectionPlace>,
 }
 
 /// Validates a request, and splits it into call context and message.
@@ -104,7 +109,11 @@ pub fn accept_for<M: prost::Message + Name>(
     let idempotency_key = idempotency_key(&metadata, method).map_err(ApiError::from)?;
     let has_generated_password = metadata.get("generated-password").is_some_and(|value| value == "true");
     let timeout = deadline(metadata.as_ref());
-    Ok((Call { caller: caller.clone(), has_generated_password, idempotency_key, timeout }, message))
+    let connection = peer::connection_place(&extensions);
+    Ok((
+        Call { caller: caller.clone(), has_generated_password, idempotency_key, timeout, connection },
+        message,
+    ))
 }
 
 impl Call {
@@ -194,6 +203,23 @@ impl Backend {
     /// Returns a catalog handle whose writes wait for a leader until the caller's timeout.
     pub fn catalog_for(&self, call: &Call) -> CatalogHandle {
         self.catalog.waiting(call.timeout)
+    }
+
+    /// Lets a call wait, on the account of the registry or broker that it concerns, or else of its token.
+    ///
+    /// # Errors
+    /// RESOURCE_EXHAUSTED.
+    pub fn admit_wait(
+        &self,
+        call: &Call,
+        kind: WaitKind,
+        space: Option<&SpaceId>,
+    ) -> Result<WaitPermit, Status> {
+        let waiter = match space {
+            Some(space) => self.catalog.read(|catalog| Waiter::of_space(catalog, space)),
+            None => Waiter::of_token(&call.caller.token),
+        };
+        Ok(self.waiting.admit(kind, &waiter, &call.connection)?)
     }
 
     /// Commits a change on behalf of the caller, and returns the completed operation (U-P1).

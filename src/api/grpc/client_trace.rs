@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::clock;
+use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::messages::v1 as pb;
 use rookery_proto::rookery::node::v1::{PollTrace, answer, question};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::call::Backend;
+use super::call::{Backend, Call};
 use crate::api::access::check_not_expired;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::ask_all;
+use crate::api::waiting::WaitKind;
 
-/// Maximum number of concurrent traces that callers have started through one node.
-pub const TRACES_MAX: usize = 16;
 const DEFAULT_DURATION: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of events in a response, which keeps it below gRPC's default limit. The rest are counted.
@@ -33,16 +33,16 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 
 pub type TraceItem = Result<pb::TraceResponse, Status>;
 
-/// Starts a trace, which holds one of `permits` until it ends.
+/// Starts a trace.
 ///
 /// # Errors
 /// If the request is invalid, the token may read no messages, or there are too many traces.
 pub fn start(
     backend: &Backend,
-    permits: &Arc<Semaphore>,
-    token: Arc<ApiToken>,
+    call: &Call,
     request: pb::TraceRequest,
 ) -> Result<mpsc::Receiver<TraceItem>, Status> {
+    let token = Arc::clone(&call.caller.token);
     let folders = convert::session::allowed_folders(&token, ApiAction::ReadMessages);
     if folders.as_ref().is_some_and(|folders| folders.ids.is_empty()) {
         return Err(Status::permission_denied(format!(
@@ -54,9 +54,13 @@ pub fn start(
     if let Some(id) = selector.entity_id.filter(|id| backend.catalog.read(|it| it.principal(id)).is_none()) {
         return Err(Status::not_found(format!("entity_id: there is no registry, device or broker {id:?}")));
     }
-    let permit = Arc::clone(permits).try_acquire_owned().map_err(|_| {
-        Status::resource_exhausted(format!("this node has reached its limit of {TRACES_MAX} traces"))
-    })?;
+    let space = backend.catalog.read(|catalog| catalog.principal(&request.entity_id).map(|it| it.space()));
+    // A caller must not use up the share of a folder that it cannot read.
+    let is_readable = |space: &SpaceId| {
+        let folder = backend.catalog.read(|catalog| catalog.folder_of_space(space).cloned());
+        folder.is_some_and(|folder| token.allows_in(&folder, ApiAction::ReadMessages))
+    };
+    let permit = backend.admit_wait(call, WaitKind::Trace, space.filter(is_readable).as_ref())?;
     let duration = match request.duration_s {
         0 => DEFAULT_DURATION,
         seconds => Duration::from_secs(seconds.unsigned_abs()),

@@ -19,6 +19,7 @@ use crate::api::operators::{MemberChange, Overview, ask, find_member, member_nam
 use crate::api::partitions;
 use crate::api::problems::{self, ProblemKind};
 use crate::api::rebalance;
+use crate::api::waiting::WaitKind;
 
 /// The per-node timeout of a status request. It is short because operators check the status when a node hangs.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
@@ -272,9 +273,11 @@ impl ClusterService for ClusterApi {
         &self,
         request: Request<pb::WatchClusterEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
-        accept(request)?;
+        let (call, _) = accept(request)?;
+        let permit = self.backend.admit_wait(&call, WaitKind::Other, None)?;
         let (past, future) = self.backend.operators.events();
-        let future = BroadcastStream::new(future).map(|event| {
+        let future = BroadcastStream::new(future).map(move |event| {
+            let _held_by_stream = &permit;
             event.map_err(|missed| Status::data_loss(format!("the caller reads too slowly: {missed}")))
         });
         Ok(Response::new(Box::pin(stream::iter(past.into_iter().map(Ok)).chain(future))))

@@ -17,12 +17,13 @@ use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::Co
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
-use super::call::{Backend, accept, not_found};
+use super::call::{Backend, Call, accept, not_found};
 use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::audit::{AffectedResource, FailedAfterChange};
 use crate::api::convert::timestamp;
 use crate::api::error::{ApiError, with_metadata};
 use crate::api::validate::{FieldViolation, subtopic};
+use crate::api::waiting::{WaitKind, WaitPermit};
 use crate::fleet::rollouts::overlap::overtaken_by_command;
 use crate::fleet::rollouts::plan::{DeviceInView, PlanCache};
 use crate::fleet::rollouts::standing;
@@ -31,25 +32,24 @@ use crate::fleet::rollouts::standing;
 const LISTED_MAX: usize = 1000;
 /// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
-/// Maximum number of calls to devices that wait on one node.
-const WAITING_CALLS_MAX: usize = 4096;
 /// How long after its timeout a call waits for the log entry that finishes it.
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
 pub struct CommandApi {
     backend: Backend,
-    waiting_calls: Semaphore,
     /// Limits the threads that evaluate the conditions of rollouts.
     evaluations: Arc<Semaphore>,
 }
 
 impl CommandApi {
     pub fn new(backend: Backend) -> Self {
-        Self {
-            backend,
-            waiting_calls: Semaphore::new(WAITING_CALLS_MAX),
-            evaluations: Arc::new(Semaphore::new(SCANS_MAX)),
-        }
+        Self { backend, evaluations: Arc::new(Semaphore::new(SCANS_MAX)) }
+    }
+
+    fn admit_wait(&self, call: &Call, kind: WaitKind, device: &DeviceId) -> Result<WaitPermit, Status> {
+        let space =
+            self.backend.catalog.read(|catalog| catalog.principal(device.as_str()).map(|it| it.space()));
+        self.backend.admit_wait(call, kind, space.as_ref())
     }
 
     /// Those of the named rollouts that have selected the device, or will. The command is already stored, so a failed
@@ -168,9 +168,7 @@ impl CommandService for CommandApi {
             expects_reply: !request.no_reply,
             ..MailboxCommand::call(id, checked_payload(request.payload)?, clock::now(), timeout_s)
         };
-        let _waiting = self.waiting_calls.try_acquire().map_err(|_| {
-            Status::resource_exhausted(format!("{WAITING_CALLS_MAX} calls are already waiting on this node"))
-        })?;
+        let _waiting = self.admit_wait(&call, WaitKind::DeviceCall, &device)?;
         let wait = Duration::from_secs(timeout_s.into()) + CALL_GRACE;
         let ended = self.backend.catalog_for(&call).call_device(&device, command, wait).await;
         call_response(&device, &*ended.map_err(ApiError::from)?)
@@ -209,9 +207,13 @@ impl CommandService for CommandApi {
     }
 
     async fn get(&self, request: Request<pb::GetCommandRequest>) -> Result<Response<pb::Command>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let (device, id) = (DeviceId::new(&request.device_id), command_id(&request.command_id)?);
         let wait = Duration::from_secs(at_most("wait_s", request.wait_s, WAIT_MAX_S)?.into());
+        let is_pending =
+            |catalog: &Catalog| catalog.require_command(&device, id).is_ok_and(|it| !it.is_done());
+        let waits = !wait.is_zero() && self.backend.catalog.read(is_pending);
+        let _waiting = waits.then(|| self.admit_wait(&call, WaitKind::Other, &device)).transpose()?;
         let found = self.backend.catalog.await_command(&device, id, wait).await;
         Ok(Response::new(to_pb(&device, &*found.map_err(ApiError::from)?)))
     }

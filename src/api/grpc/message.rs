@@ -20,18 +20,18 @@ use rookery_engine::store::{CatalogHandle, StoreError, fresh_id};
 use rookery_proto::rookery::messages::v1::{self as pb, message_service_server::MessageService};
 use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
-use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, not_found, run_blocking};
-use super::client_trace::{self, TRACES_MAX, TraceItem};
+use super::client_trace::{self, TraceItem};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{PublisherFilter, ViewMetadata, ViewSender, Viewer};
 use crate::api::names;
 use crate::api::peer::Peer;
 use crate::api::validate::FieldViolation;
+use crate::api::waiting::WaitKind;
 
 /// Maximum number of stored messages that one call returns or deletes.
 const STORED_PAGE_SIZE_MAX: usize = 1000;
@@ -42,22 +42,13 @@ const STORED_PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// Maximum number of concurrent deletions per call.
 const DELETIONS_AT_ONCE: Threshold = Threshold::new(64, 2);
 
-/// Maximum number of concurrent live views per node.
-const VIEWS_MAX: usize = 64;
-
 pub struct MessageApi {
     backend: Backend,
-    views: Arc<Semaphore>,
-    traces: Arc<Semaphore>,
 }
 
 impl MessageApi {
     pub fn new(backend: Backend) -> Self {
-        Self {
-            backend,
-            views: Arc::new(Semaphore::new(VIEWS_MAX)),
-            traces: Arc::new(Semaphore::new(TRACES_MAX)),
-        }
+        Self { backend }
     }
 
     /// The registry or broker with this ID.
@@ -192,10 +183,7 @@ impl MessageService for MessageApi {
                 self.backend.catalog.read(|catalog| resolve::filter(&principal, filter, catalog, options));
             interest.map_err(|refusal| FieldViolation::new(field, refusal)).map_err(ApiError::from)?;
         }
-        let Ok(view) = Arc::clone(&self.views).try_acquire_owned() else {
-            let text = format!("this node has reached its limit of {VIEWS_MAX} live views");
-            return Err(Status::resource_exhausted(text));
-        };
+        let view = self.backend.admit_wait(&call, WaitKind::LiveView, Some(&principal.space()))?;
         let token = call.caller.token.id.clone();
         let mut client_id = self.backend.catalog.read(|catalog| client_id(catalog, &token));
         if principal.device().is_some() {
@@ -222,7 +210,7 @@ impl MessageService for MessageApi {
 
     async fn trace(&self, request: Request<pb::TraceRequest>) -> Result<Response<Self::TraceStream>, Status> {
         let (call, request) = accept(request)?;
-        let responses = client_trace::start(&self.backend, &self.traces, call.caller.token, request)?;
+        let responses = client_trace::start(&self.backend, &call, request)?;
         Ok(Response::new(ReceiverStream::new(responses)))
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Rejection};
 use rookery_engine::domain::id::RegistryId;
+use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
@@ -20,6 +21,7 @@ use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
+use crate::api::waiting::WaitKind;
 use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::RolloutPlan;
 
@@ -196,14 +198,19 @@ impl RolloutService for RolloutApi {
     }
 
     async fn get(&self, request: Request<pb::GetRolloutRequest>) -> Result<Response<pb::Rollout>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, request) = accept(request)?;
         let (registry, begun) = (RegistryId::new(&request.registry_id), clock::monotonic());
         let wait = Duration::from_secs(request.wait_s.min(WAIT_MAX_S).into());
+        let mut waiting = None;
         loop {
             let found = self.backend.catalog.read(|it| it.require_rollout(&registry, &request.name).cloned());
             let rollout = found.map_err(ApiError::from)?;
             if rollout.state != RolloutState::Running || begun.elapsed() >= wait {
                 return Ok(Response::new(convert::rollout(&rollout)));
+            }
+            if waiting.is_none() {
+                let space = SpaceId::Registry(registry.clone());
+                waiting = Some(self.backend.admit_wait(&call, WaitKind::Other, Some(&space))?);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

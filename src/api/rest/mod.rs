@@ -30,7 +30,9 @@ use prost::Message as _;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, TE, TRANSFER_ENCODING};
+use tonic::codegen::http::header::{
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, TE, TRANSFER_ENCODING,
+};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::codegen::http::{HeaderValue, Method, Request, Response, Uri, Version};
 use tower::{Layer, Service};
@@ -39,6 +41,7 @@ use self::routes::{ROUTES, RouteMatch};
 use super::access::{ANONYMOUS_REQUEST_BYTES_MAX, needs_token};
 use super::body::{collect, convert};
 use super::error::ApiError;
+use super::waiting::WaitRefusal;
 use super::{crl, device_csv};
 
 /// An extension of a request that tells an outer layer when the handler has responded, and only the conversion is left.
@@ -161,6 +164,7 @@ where
         Ok::<_, Status>(Frame::data(frame(&message.map_err(ApiError::from)?)))
     };
     parts.uri = uri_of_call(&parts.uri, &route.path);
+    let is_multiplexed = parts.version >= Version::HTTP_2;
     (parts.method, parts.version) = (Method::POST, Version::HTTP_2);
     for header in [CONTENT_LENGTH, TRANSFER_ENCODING, ACCEPT_ENCODING] {
         parts.headers.remove(header);
@@ -171,7 +175,13 @@ where
     let call = Request::from_parts(parts, Body::new(StreamBody::new(stream::once(message))));
     let Ok(answer) = inner.call(call).await;
     conversion.begin();
-    response::response(route, answer).await
+    // A caller that may not wait must not keep the connection either.
+    let closes = !is_multiplexed && answer.extensions().get().is_some_and(WaitRefusal::is_cause_of);
+    let mut response = response::response(route, answer).await;
+    if closes {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Replaces the path but keeps the host, which endpoint discovery returns.
