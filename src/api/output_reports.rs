@@ -153,6 +153,7 @@ impl OutputStatuses {
             problem: problem.unwrap_or_default(),
             topic_warnings: Vec::new(),
             active_alarms: None,
+            problems: Vec::new(),
             setting_warnings: missing_keys::warnings(self.parts.of(output)),
             ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),

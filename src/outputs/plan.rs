@@ -10,15 +10,16 @@ use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::output::Output;
+use rookery_engine::domain::output::{Output, OutputSizeLimit};
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::store::features::Feature;
 use serde_json::Value as Json;
 use smol_str::SmolStr;
 
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
-use crate::definition::{Definition, built_in_receive};
+use crate::definition::{Definition, built_in_receive, queue_size};
 use crate::error::OutputError;
 use crate::host::OutputHost;
 use crate::targets;
@@ -72,12 +73,14 @@ pub(crate) async fn plan(
         headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
     }
     built_in_receive::mark(&mut keys, &stored, &space);
+    let has_keywords = host.environment.catalog.supports(Feature::OUTPUT_SIZE_KEYWORDS);
+    let size_warning = queue_size::fill(&mut keys, &stored, has_keywords);
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;
     let mut definition = Definition::read(&keys, &space)?;
     check_alarm_use(&definition, before.map(|it| &**it))?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
-    if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes {
+    if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes == OutputSizeLimit::Exact {
         let rule = format!(
             "must be at most {}, as quotas.output_queue_bytes_max says",
             amount::text(bytes_max, &BYTE_UNITS)
@@ -87,6 +90,7 @@ pub(crate) async fn plan(
     definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
     let mut warnings =
         definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
+    warnings.extend(size_warning);
     warnings.extend(definition.overlap_warnings());
     warnings.extend(definition.setting_warnings(catalog, &space));
     let (sealed, opened) = match before {

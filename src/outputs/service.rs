@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::alarm_problems::{self, AlarmRuleProblem};
 use crate::backlog::OutputBacklogs;
 use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
 use crate::definition::Definition;
@@ -153,6 +154,11 @@ impl Outputs {
             definition.map(|it| it.setting_warnings(&catalog, &output.space)).unwrap_or_default()
         });
         warnings.await.unwrap_or_default().iter().map(ToString::to_string).collect()
+    }
+
+    /// The reasons for which an alarm rule may miss alarms.
+    pub fn alarm_problems(&self, catalog: &Catalog, rule: &Output) -> Vec<AlarmRuleProblem> {
+        alarm_problems::of_rule(&self.host.environment, catalog, rule)
     }
 
     /// The backlogs of these outputs.

@@ -399,6 +399,9 @@ cases!(reader {
 
 cases!(backlogs {
     a_full_output_rejects_only_its_messages,
+    a_full_output_stops_neither_alarms_nor_replies,
+    an_age_limit_holds_up_nobody,
+    a_stored_age_limit_stays_unlimited,
     a_forgotten_session_gives_way,
     stored_messages_obey_the_disk_reserve,
     lower_limits_need_discard,

@@ -114,6 +114,7 @@ pub mod output {
     #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Queue {
+        /// A size, `auto` or `unlimited`. The default is `auto` if `age` is set, and otherwise `unlimited`.
         #[prost(message, optional, tag = "1")]
         pub bytes: ::core::option::Option<::prost_types::Value>,
         #[prost(string, tag = "2")]
@@ -518,7 +519,8 @@ pub struct OutputStatus {
     /// Messages and dead letters that were dropped at a limit, or because the backlog was full.
     #[prost(uint64, tag = "8")]
     pub dropped: u64,
-    /// How much of its disk space the backlog takes. At 100, matching messages are rejected. 0 if `queue.bytes` is set.
+    /// How much of its disk space the backlog takes. At 100, matching messages are rejected. 0 if `queue.bytes` is a size
+    /// or `auto`.
     #[prost(uint32, tag = "340")]
     pub fill_percent: u32,
     /// An estimate of the time until the backlog is full. Absent if the output keeps up, or is full.
@@ -582,6 +584,9 @@ pub struct OutputStatus {
     /// The number of raised or acknowledged alarms. Only for the target `alarm`.
     #[prost(uint64, optional, tag = "360")]
     pub active_alarms: ::core::option::Option<u64>,
+    /// Why the rule may miss alarms. Only for the target `alarm`.
+    #[prost(message, repeated, tag = "450")]
+    pub problems: ::prost::alloc::vec::Vec<AlarmRuleProblem>,
 }
 impl ::prost::Name for OutputStatus {
     const NAME: &'static str = "OutputStatus";
@@ -591,6 +596,26 @@ impl ::prost::Name for OutputStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.outputs.v1.OutputStatus".into()
+    }
+}
+/// A reason for which an alarm rule may miss alarms.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmRuleProblem {
+    /// `blocked`: the registry's messages are rejected because of a full output, quota or disk. Later releases may add
+    /// other kinds.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AlarmRuleProblem {
+    const NAME: &'static str = "AlarmRuleProblem";
+    const PACKAGE: &'static str = "rookery.outputs.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.outputs.v1.AlarmRuleProblem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.outputs.v1.AlarmRuleProblem".into()
     }
 }
 /// A name for which a gateway's record was not published.

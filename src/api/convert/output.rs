@@ -3,6 +3,7 @@
 use rookery_egress::settings::headers;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::QueuedMessage;
+use rookery_outputs::alarm_problems::AlarmRuleProblem;
 use rookery_outputs::dead_letters::cause_of;
 use rookery_proto::rookery::outputs::v1 as pb;
 use serde_json::Value as Json;
@@ -38,6 +39,11 @@ pub fn keys_without_header_values(output: &Output) -> pb::Output {
     let mut settings = output.settings();
     settings.get_mut("http").into_iter().for_each(headers::hide_values);
     pb::Output { name: output.name.to_string(), ..keys::from_json(&settings.to_string()) }
+}
+
+/// Converts a problem of an alarm rule.
+pub fn alarm_rule_problem(AlarmRuleProblem { kind, message }: AlarmRuleProblem) -> pb::AlarmRuleProblem {
+    pb::AlarmRuleProblem { kind: kind.as_str().to_owned(), message }
 }
 
 /// Converts a dead letter.

@@ -20,7 +20,9 @@ use rookery_proto::rookery::outputs::v1::{self as pb, output_service_server::Out
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept, limit, space_of};
-use crate::api::convert::output::{dead_letter, keys_of, keys_to_pb, keys_without_header_values};
+use crate::api::convert::output::{
+    alarm_rule_problem, dead_letter, keys_of, keys_to_pb, keys_without_header_values,
+};
 use crate::api::convert::timestamp;
 use crate::api::discarding;
 use crate::api::error::ApiError;
@@ -67,6 +69,7 @@ impl OutputApi {
             let keys = if is_editor { keys_to_pb(output) } else { keys_without_header_values(output) };
             let topic_warnings = names::filter_warnings(&catalog, &output.space, &keys.topics);
             let active_alarms = output.alarm.is_some().then(|| catalog.active_alarms(output) as u64);
+            let problems = self.backend.outputs.alarm_problems(&catalog, output);
             pb::Output {
                 space_id: output.space.as_str().to_owned(),
                 id: output.id.to_string(),
@@ -75,6 +78,7 @@ impl OutputApi {
                 status: Some(pb::OutputStatus {
                     topic_warnings,
                     active_alarms,
+                    problems: problems.into_iter().map(alarm_rule_problem).collect(),
                     ..statuses.get(output, is_editor)
                 }),
                 ..keys

@@ -33,6 +33,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::ANONYMOUS_ACCESS_DIFFERS,
     &WarningKind::AUTHORITY_UNDECIDED,
     &WarningKind::AUTHORITY_LENIENT,
+    &WarningKind::ALARM_RULE_PROBLEM,
     &WarningKind::ROLLOUT_PAUSED,
     &WarningKind::DEVICES_SILENT,
     &WarningKind::SILENCE_UNCHECKED,
@@ -303,6 +304,19 @@ impl WarningKind {
             "Анонимный доступ на узлах различается",
             "Если так не задумано, задайте всем узлам одинаковые параметры security.anonymous_* и перезапустите \
              изменённые.",
+        ],
+    };
+
+    /// An alarm rule may miss alarms.
+    pub const ALARM_RULE_PROBLEM: Self = Self {
+        code: "alarm_rule_problem",
+        english: [
+            "Alarm rules that may miss alarms",
+            "Remove the named cause. Until then, a device may have a fault without an alarm. See `rookery output get`.",
+        ],
+        russian: [
+            "Правила, которые могут пропускать тревоги",
+            "Устраните названную причину. До тех пор неисправность устройства может не вызвать тревогу. См. `rookery output get`.",
         ],
     };
 

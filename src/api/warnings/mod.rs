@@ -4,6 +4,7 @@
 //! gathers them from the catalog, the partitions and every node. Warnings are computed on request, and never stored.
 //! [`clients`] finds the clients that miss messages or reach a limit.
 //! [`backlogs`] finds the registries and brokers whose queues accept no messages.
+//! [`alarms`] finds the rules that may miss alarms.
 //! [`silence`] finds the registries with many silent devices.
 //! [`usage`] checks shared resources and memory, and [`rollouts`] finds the rollouts that have paused themselves.
 //! [`certificates`] finds the registries whose devices are about to be locked out.
@@ -11,6 +12,7 @@
 //! [`spool`] gives the notice about a lagging spool, and [`memory`] those about work that waits for memory.
 //! [`anonymous`] gives the notice about nodes that differ in their anonymous access.
 
+pub mod alarms;
 pub mod anonymous;
 pub mod backlogs;
 pub mod certificates;

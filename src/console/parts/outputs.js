@@ -35,6 +35,7 @@ import { silence } from './queues.js';
  * @property {{name: string, reason: string, publisherId: string, time: string}[]} [ignoredNames]
  * @property {number} [unroutable]
  * @property {number} [activeAlarms]
+ * @property {{kind: string, message: string}[]} [problems]
  * @property {number[]} silentPartitions
  * @property {string[]} silentNodes
  */

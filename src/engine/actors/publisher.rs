@@ -28,7 +28,7 @@ use crate::domain::label_source::LabelSource;
 use crate::domain::placement::home_of_message;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
-use crate::domain::queue::command::QueueBatch;
+use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::copies::{appends, each_partition, of_outputs, outputs, partitions_of};
 use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::ClientName;
@@ -223,6 +223,15 @@ pub async fn submit(
     let is_deletion = payload.is_empty() && route.is_stored(retain);
     let rejectable = route.queued.as_ref().filter(|_| qos != QoS::AtMostOnce && !is_deletion);
     if rejectable.is_some_and(|it| allowance.full_output(outputs(&it.copies)).is_some()) {
+        // An output retries its rejected messages, and each attempt would repeat the reading.
+        if let Some(queued) = rejectable.filter(|_| !drains_output) {
+            let (properties, payload) = (properties.clone(), payload.clone());
+            let message = QueuedMessage::new(clock::now(), queued.topic.clone(), qos, properties, payload);
+            copy_to_alarm_rules(environment, principal, queued, message, epoch);
+        }
+        if matches!(route.mailbox, Some(MailboxUse::Reply(..))) {
+            to_mailbox(environment, (&route.topic, route.mailbox), &payload, &properties, qos).await?;
+        }
         return Err(PublisherError::OverAllowance(Rejection::TooMany {
             limit: Limit::OutputBacklog,
             max: 0,
@@ -267,6 +276,24 @@ pub async fn submit(
         Err(TryRecvError::Closed) => return Err(PublisherError::Closing),
     };
     Ok(SubmittedPublish { receipt, awaited })
+}
+
+/// Queues a device's message for its alarm rules, although a full output has caused its rejection.
+fn copy_to_alarm_rules(
+    environment: &Environment,
+    principal: &Principal,
+    route: &QueuedRoute,
+    message: QueuedMessage,
+    epoch: u64,
+) {
+    let home = home_of_message(principal.device(), &route.topic, route.partitions);
+    let rules = route.alarm_rules_with_room(&environment.catalog, &environment.queues, home);
+    if principal.device().is_some() && !rules.is_empty() {
+        let message = Arc::new(environment.enveloped(message, principal));
+        route.allowance.charge(message.bytes());
+        let batch = QueueBatch { stamp: route.stamp, commands: vec![QueueCommand::Append(rules, message)] };
+        environment.queues.submit(home, epoch, &batch, Urgency::Deferrable);
+    }
 }
 
 /// Whether a message has subscribers on a node where its tenant is congested.

@@ -21,6 +21,9 @@ use crate::mqtt::topic;
 
 /// How many dead letters an alarm rule keeps. They cannot be retried, so they serve only as examples.
 const ALARM_DEAD_LETTERS_MAX: u64 = 100;
+/// What an output with `bytes: auto` keeps in any case. A larger floor could use up a small quota or disk, which would
+/// stop all publishers of the space.
+const AUTO_FLOOR_BYTES: u64 = 16 << 20;
 
 /// Sends messages of a registry or broker to a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,8 +62,39 @@ pub struct Output {
 /// Which queue limits an output's definition has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StatedLimits {
-    pub bytes: bool,
+    pub bytes: OutputSizeLimit,
     pub age: bool,
+}
+
+/// What `queue.bytes` says in a stored definition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OutputSizeLimit {
+    /// `unlimited`, or no value: the output drops nothing for its size, and can become full.
+    #[default]
+    Unlimited,
+    /// The output drops its oldest messages when its space is short of disk. From format 12 on.
+    Auto,
+    /// A number of bytes.
+    Exact,
+}
+
+impl OutputSizeLimit {
+    pub const AUTO: &str = "auto";
+    pub const UNLIMITED: &str = "unlimited";
+}
+
+impl StatedLimits {
+    /// The limits in the settings of an output.
+    pub fn of(settings: &serde_json::Value) -> Self {
+        let (bytes, age) = (&settings["queue"]["bytes"], &settings["queue"]["age"]);
+        let bytes = match bytes.as_str() {
+            Some(OutputSizeLimit::AUTO) => OutputSizeLimit::Auto,
+            Some(OutputSizeLimit::UNLIMITED) => OutputSizeLimit::Unlimited,
+            _ if bytes.is_null() => OutputSizeLimit::Unlimited,
+            _ => OutputSizeLimit::Exact,
+        };
+        Self { bytes, age: !age.is_null() }
+    }
 }
 
 impl Output {
@@ -76,8 +110,11 @@ impl Output {
             return QueuePolicy::exactly(self.limits);
         }
         let unless_omitted = |is_stated| if is_stated { self.limits } else { QueueLimits::UNLIMITED };
-        let bytes_max = unless_omitted(self.stated_limits.bytes).bytes_max;
+        let bytes_max = unless_omitted(self.stated_limits.bytes == OutputSizeLimit::Exact).bytes_max;
         let ceiling = QueueLimits { bytes_max, ..unless_omitted(self.stated_limits.age) };
+        if id == self.id && self.stated_limits.bytes == OutputSizeLimit::Auto {
+            return QueuePolicy { floor: QueueLimits { bytes_max: AUTO_FLOOR_BYTES, ..ceiling }, ceiling };
+        }
         if id == self.id {
             return QueuePolicy::exactly(ceiling);
         }
@@ -118,6 +155,11 @@ pub enum Intake {
 }
 
 impl Intake {
+    /// Whether any filter can match a message that a client publishes.
+    pub fn has_client_messages(&self) -> bool {
+        !matches!(self, Self::Topics(filters) if filters.iter().all(|filter| filter.starts_with(LIFECYCLE)))
+    }
+
     /// Whether any filter can match lifecycle events.
     pub fn has_lifecycle(&self) -> bool {
         matches!(self, Self::Topics(filters) if filters.iter().any(|filter| filter.starts_with(LIFECYCLE)))

@@ -38,6 +38,9 @@ pub struct Feature {
 }
 
 impl Feature {
+    /// `auto` and `unlimited` as an output's `queue.bytes`.
+    pub const OUTPUT_SIZE_KEYWORDS: Self = Self::since(FORMAT_12, "outputs with `queue.bytes: auto`");
+
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {
         Self { format, name }

@@ -7,14 +7,15 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::catalog::{Change, Command, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::{Change, Command, OutputChange, UpdateBroker, UpdateRegistry};
+use crate::domain::output::OutputSizeLimit;
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -83,4 +84,12 @@ fn of_settings(command: &Command) -> Option<Feature> {
         _ => return None,
     };
     patch.non_default_settings().into_iter().find_map(Feature::of_setting)
+}
+
+/// The previous release could not read the definition, and would not run the output.
+fn of_output_size(command: &Command) -> Option<Feature> {
+    let Command::ChangeOutput(OutputChange::Put { output, .. }) = command else { return None };
+    let is_keyword = output.stated_limits.bytes != OutputSizeLimit::Exact
+        && !output.settings()["queue"]["bytes"].is_null();
+    is_keyword.then_some(Feature::OUTPUT_SIZE_KEYWORDS)
 }

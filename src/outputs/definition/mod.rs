@@ -6,6 +6,7 @@
 //! [`local`] checks the targets that publish on this server. [`alarm`] has the settings of alarm rules.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 //! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's.
+//! [`queue_size`] has the default of `queue.bytes`.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
 pub(crate) mod alarm;
@@ -16,6 +17,7 @@ pub(crate) mod keys;
 pub mod local;
 pub(crate) mod oauth;
 mod overlap;
+pub mod queue_size;
 pub(crate) mod secret_url;
 pub(crate) mod split;
 pub(crate) mod target;
@@ -143,7 +145,8 @@ impl Definition {
             u64::from(WEEK_S) * SECOND_MS,
             SECOND_MS..=87_600 * HOUR_MS,
         )?;
-        let bytes_max = size("queue.bytes", keys.queue.bytes.as_ref(), 1 << 30, 1024..=1 << 50)?;
+        let stated_limits = StatedLimits::of(json);
+        let bytes_max = queue_size::read(keys.queue.bytes.as_ref(), stated_limits.bytes)?;
         let of_message = if alarm.is_some() { Vocabulary::Alarm } else { Vocabulary::Message };
         let compile = |key: &str, source: &str, has_item| {
             let vocabulary = if has_item { Vocabulary::Item } else { of_message };
@@ -171,7 +174,7 @@ impl Definition {
             timeout: time("timeout", keys.timeout.as_deref(), 30_000, 10..=HOUR_MS)?,
             retry: retry.transpose()?,
             queue: QueueLimits { messages_max: None, bytes_max, age_max_s: age.as_secs() as u32 },
-            stated_limits: StatedLimits { bytes: keys.queue.bytes.is_some(), age: keys.queue.age.is_some() },
+            stated_limits,
             target,
         })
     }

@@ -2,13 +2,14 @@
 
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 
-from format_10 import node_of_format_10, upgrade
+from format_10 import HOLD_FORMAT, node_of_format_10, upgrade
 from nodes import Node
 from peers import connected
 from raw_client import RawClient
 from receiver import Receiver
-from rest import FAILED_PRECONDITION, RESOURCE_EXHAUSTED, encoded
+from rest import FAILED_PRECONDITION, RESOURCE_EXHAUSTED, Api, encoded
 from stage import same, until
 from teams import PAYLOAD_BYTES, QUOTA_EXCEEDED, Team
 
@@ -73,6 +74,112 @@ def a_full_output_rejects_only_its_messages(stage):
     same([it.body for it in archive.accepted() if len(it.body) == PAYLOAD_BYTES], sent)
     assert not {b"rejected", b"withheld", b"fire"} & {it.body for it in archive.accepted()}
     device.publish(b"accepted again")
+
+
+def a_full_output_stops_neither_alarms_nor_replies(stage):
+    """While an unrelated output was full, no alarm was raised, and a device's reply never reached its caller."""
+    node, archive = Node(stage).up(), Receiver(stage)
+    red = Team(node, "red")
+    node.run("quota", "set", "red", "--queue-bytes=4MiB")
+    red.api.call(*red.output("archive", archive.url, topics=[f"{EVENTS}/#", STATE], format="raw"))
+    topics = {"event": f"{EVENTS}/boiler", "state": STATE, "custom": "files/boiler"}
+    for name, topic in topics.items():
+        keys = {"topics": [topic], "alarm": {"raise": "json > 80"}}
+        red.api.call("PUT", f"spaces/red/outputs/{name}", keys)
+    same(output_status(red, "event")["problems"], [])
+    node.run("output", "pause", "archive")
+    device = red.device()
+    sent = publish_large(device, 10)
+    until(lambda: output_status(red)["fillPercent"] == 100, "the output is full")
+    [problem] = output_status(red, "event")["problems"]
+    assert problem["kind"] == "blocked" and "output archive is full" in problem["message"], problem
+    assert "blocked" in node.run("output", "get", "event")
+    assert "rule event is blocked" in node.run("status", code=1)
+
+    def until_active(*names):
+        def active():
+            return sorted(it["name"] for it in red.api.get("alarms")["alarms"])
+
+        until(lambda: active() == sorted(names), lambda: f"{names} in {active()}")
+
+    for name in ("event", "state"):
+        same(device.verdict_on(b"120", topics[name]), QUOTA_EXCEEDED)
+    until_active("event", "state")
+    message = {"entityId": "red-0", "message": {"topic": topics["event"], "payload": encoded(b"20"), "qos": 1}}
+    red.api.refused(RESOURCE_EXHAUSTED, "POST", "messages:publish", message)
+    until_active("state")
+    # MQTT 3.1.1 gets no PUBACK from now on, on any topic. The rule has had the first attempt of a message with DUP.
+    old = RawClient.connected(node, "red-0").subscribe("$me/device/commands/#")
+    resent = old.message(1, topics["event"], b"120")
+    old.send(bytes([resent[0] | 0x08]) + resent[1:], old.message(2, STATE, b"20"), old.message(3, topics["custom"], b"120"))
+    until_active("custom")
+
+    def reply(publish):
+        publish(f"{EVENTS}/replies/{old.next().topic.rpartition('/')[2]}")
+
+    def through_api(topic):
+        red.api.refused(RESOURCE_EXHAUSTED, "POST", "messages:publish", message | {"message": {"topic": topic, "qos": 1}})
+
+    for publish in (lambda topic: old.start_publish(topic, "", 4), lambda topic: device.verdict_on(b"", topic), through_api):
+        with ThreadPoolExecutor(1) as threads:
+            called = threads.submit(Api(node).call, "POST", "devices/red-0/commands:call", {"timeoutS": 25})
+            reply(publish)
+            same(called.result()["status"], "succeeded")
+        command = red.api.call("POST", "devices/red-0/commands", {"expectReply": True})["id"]
+        reply(publish)
+        same(red.api.get(f"devices/red-0/commands/{command}", waitS=25)["status"], "succeeded")
+
+    node.run("output", "resume", "archive")
+    until(lambda: output_status(red)["waiting"] == 0, "the backlog is delivered")
+    same(([it.body for it in archive.accepted()], output_status(red)["dropped"]), (sent, 0))
+    until(lambda: output_status(red, "event")["problems"] == [], "the problem ends")
+    assert "alarm_rule_problem" not in str(red.api.get("warnings"))
+
+
+def an_age_limit_holds_up_nobody(stage):
+    """An output with only `queue.age` became full, and its messages were rejected."""
+    node, url = Node(stage).up(), Receiver(stage).url
+    red = Team(node, "red")
+    node.run("quota", "set", "red", "--queue-bytes=32MiB")
+    for _ in range(2):
+        same(red.api.call(*red.output("archive", url, queue={"age": "30d"}))["queue"], {"age": "30d", "bytes": "auto"})
+    node.run("output", "pause", "archive")
+    device = red.device()
+    publish_large(device, 90)
+    until(lambda: red.usage()["used"]["queueBytes"] > 90 * PAYLOAD_BYTES, "the backlog is measured")
+    same((output_status(red)["dropped"], device.verdict_on(b"accepted")), (0, 0))
+    publish_large(device, 30)
+    until(lambda: output_status(red)["waitingBytes"] <= 24 * MIB, "the backlog is trimmed to three quarters")
+    assert output_status(red)["dropped"] > 0
+    same(device.verdict_on(b"accepted"), 0)
+
+    red.api.call(*red.output("archive", url, queue={"age": "30d", "bytes": "unlimited"}))
+    until(lambda: device.verdict_on(b"rejected") == QUOTA_EXCEEDED, "the output is full")
+
+
+def a_stored_age_limit_stays_unlimited(stage):
+    """Format 11 stores an output as release 0.11.0 did."""
+    node, url = Node(stage, settings={HOLD_FORMAT: "11"}).up(), Receiver(stage).url
+
+    def apply(*flags, code=0, **queue):
+        outputs = [{"name": "archive", "http": {"url": url}, "queue": {"age": "30d"} | queue}]
+        path = stage.file("plant.json", json.dumps({"registries": [{"name": "plant", "outputs": outputs}]}))
+        return node.run("apply", "-f", path, *flags, code=code)
+
+    assert "auto needs data format 12" in apply()
+    assert "format 12" in apply(bytes="auto", code=1)
+    upgrade(node, stage.program)
+    apply("--dry-run")
+    apply("--dry-run", bytes="unlimited")
+    same(node.json("output", "get", "archive")["queue"], {"age": "30d"})
+    exported = node.json("export")
+    same(exported["registries"][0]["outputs"][0]["queue"], {"age": "30d", "bytes": "unlimited"})
+    node.run("apply", "--dry-run", "-f", stage.file("export.json", json.dumps(exported)))
+    apply(bytes="auto")
+    node.stop()
+    node.up()
+    apply("--dry-run")
+    same(node.json("output", "get", "archive")["queue"], {"age": "30d", "bytes": "auto"})
 
 
 def a_forgotten_session_gives_way(stage):

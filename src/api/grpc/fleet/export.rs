@@ -7,8 +7,10 @@ use futures::{Stream, StreamExt as _, stream};
 use rookery_engine::domain::catalog::{Broker, Catalog, Device, Owner, PageRequest, Registry};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::labels::Labels;
+use rookery_engine::domain::output::OutputSizeLimit;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_outputs::definition::queue_size;
 use rookery_outputs::gateways::GatewayBinding;
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_thresholds::Threshold;
@@ -149,7 +151,12 @@ impl ExportCursor {
     fn take_outputs(&mut self, space: &SpaceId) {
         let settings = if self.without_passwords { keys_without_header_values } else { keys_to_pb };
         for output in self.catalog.outputs_of(space) {
-            let keys = settings(output);
+            let mut keys = settings(output);
+            // On another cluster, the output would otherwise get `auto`, and drop messages.
+            if let Some(queue) = keys.queue.as_mut().filter(|_| queue_size::has_only_age(&output.settings()))
+            {
+                queue.bytes = Some(OutputSizeLimit::UNLIMITED.to_owned().into());
+            }
             self.ready.push_back(pb::FleetObject { object: Some(pb::fleet_object::Object::Output(keys)) });
         }
     }

@@ -1,5 +1,7 @@
 //! Gathers warnings from the catalog, the partitions and every node.
 
+use std::sync::Arc;
+
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1::{AskWarnings, answer, question};
@@ -11,7 +13,7 @@ use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::backlogs::BlockedSpaces;
 use crate::api::warnings::set::WarningSet;
-use crate::api::warnings::{anonymous, certificates, clients, rollouts, silence, usage};
+use crate::api::warnings::{alarms, anonymous, certificates, clients, rollouts, silence, usage};
 use crate::diagnosis::language::Language;
 
 /// The default number of cases listed for each kind.
@@ -39,12 +41,14 @@ pub async fn list(
         tokio::join!(nodes, ask_nodes(&*backend.operators), queues);
     let blocked = BlockedSpaces::find(&backend.queues, &catalog, &reports.responses).await;
     let unchecked_for = backend.catalog.silence_unchecked_for();
+    let outputs = Arc::clone(&backend.outputs);
     run_blocking(move || {
         let mut warnings = WarningSet::new(&catalog, &query);
         blocked.add_to(&mut warnings, &catalog);
         certificates::add_expiring(&mut warnings, &catalog);
         certificates::add_authorities(&mut warnings, &catalog);
         clients::add_mailboxes(&mut warnings, &catalog);
+        alarms::add_rule_problems(&mut warnings, &catalog, &outputs);
         rollouts::add_halted(&mut warnings, &catalog);
         silence::add_silent(&mut warnings, &catalog);
         silence::add_unchecked(&mut warnings, unchecked_for);

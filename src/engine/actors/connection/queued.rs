@@ -26,6 +26,7 @@ use crate::actors::shard::waiters::ConnectionWork;
 use crate::actors::shard::{QueuePublisher, QueueShortage, ShardState};
 use crate::actors::space_actor::activity::Activity;
 use crate::domain::catalog::{Catalog, Limit, Rejection};
+use crate::domain::device_command::MailboxUse;
 use crate::domain::placement::home;
 use crate::domain::queue::feed::NextMessage;
 use crate::domain::queue::ledger::DropReason;
@@ -105,7 +106,7 @@ impl LiveSession {
         let (settings, load) = (&environment.settings, route.load(&environment.queues, home));
         let output = route.full_output();
         if load.0 == PartitionLoad::Full || output.is_some() || shard.is_withheld(slot) {
-            return self.refuse_full(environment, shard, slot, packet, (load.1, output));
+            return self.refuse_full(environment, shard, slot, (route, packet), (load.1, output));
         }
         if load.0 == PartitionLoad::Congested {
             shard.wait_for_partition(slot, load.1, self.session_lease.epoch);
@@ -222,7 +223,7 @@ impl LiveSession {
     }
 
     /// Rejects a stored message or a command that a full output would receive. Deleting always works, and a QoS 0
-    /// message skips the output.
+    /// message skips the output. A reply is recorded first, and then rejected like any other event.
     #[inline(never)]
     pub(super) fn refuse_for_full_output(
         &mut self,
@@ -233,10 +234,11 @@ impl LiveSession {
         packet: &PublishRef<'_>,
     ) -> Option<Flow> {
         let is_deletion = packet.payload.is_empty() && route.mailbox.is_none();
-        let queued = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce && !is_deletion)?;
+        let is_exempt = is_deletion || matches!(route.mailbox, Some(MailboxUse::Reply(..)));
+        let queued = route.queued.as_deref().filter(|_| packet.qos != QoS::AtMostOnce && !is_exempt)?;
         let output = queued.full_output()?;
         let home = self.home(queued.partitions);
-        let flow = self.refuse_full(environment, shard, slot, packet, (home, Some(output)));
+        let flow = self.refuse_full(environment, shard, slot, (queued, packet), (home, Some(output)));
         if shard.is_withheld(slot) {
             self.withheld_stored_for = Some(home);
         }
@@ -251,7 +253,7 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         slot: OutboxSlot,
-        packet: &PublishRef<'_>,
+        (route, packet): (&QueuedRoute, &PublishRef<'_>),
         (partition, output): (u16, Option<QueueId>),
     ) -> Flow {
         let rejection = environment.queues.rejection(partition, &self.space.queue_allowance);
@@ -266,19 +268,43 @@ impl LiveSession {
             true => RefusalResponse::Withhold,
             false => self.response(environment, version(shard, slot), packet, &refusal),
         };
-        match response {
+        let flow = match response {
             RefusalResponse::ReasonCode | RefusalResponse::Drop => {
-                return self.refuse(environment, shard, slot, packet, refusal);
+                self.refuse(environment, shard, slot, packet, refusal)
             }
             RefusalResponse::Withhold => {
-                self.withhold(environment, shard, slot, packet, (&refusal, partition, output))
+                self.withhold(environment, shard, slot, packet, (&refusal, partition, output));
+                Flow::Continue
             }
             RefusalResponse::Close => {
                 self.count_unanswered(shard, slot, packet, &refusal);
-                return Flow::Close(CloseReason::NotStored(rejection.to_string()));
+                Flow::Close(CloseReason::NotStored(rejection.to_string()))
             }
+        };
+        if !matches!(flow, Flow::Later(_)) && (output.is_some() || shard.is_withheld_for_output(slot)) {
+            self.copy_to_alarm_rules(environment, shard, route, packet);
         }
-        Flow::Continue
+        flow
+    }
+
+    /// Queues a device's message for its alarm rules, although a full output has caused its rejection. The rules
+    /// already have the first attempt of a message with DUP.
+    fn copy_to_alarm_rules(
+        &mut self,
+        environment: &Environment,
+        shard: &mut ShardState,
+        route: &QueuedRoute,
+        packet: &PublishRef<'_>,
+    ) {
+        if packet.dup || self.identity.principal.device().is_none() {
+            return;
+        }
+        let home = self.home(route.partitions);
+        let rules = route.alarm_rules_with_room(&environment.catalog, &environment.queues, home);
+        if !rules.is_empty() {
+            let message = self.queued(environment, shard, route, packet);
+            shard.queue_for_alarm_rules(route, rules, message, (home, self.session_lease.epoch));
+        }
     }
 
     /// Leaves a stored message unacknowledged if an earlier one is, or if the session is persistent and the queues of
@@ -307,6 +333,9 @@ impl LiveSession {
             self.withheld_stored_for = Some(partition);
             self.note(shard, Activity::Publish);
             self.withhold(environment, shard, slot, packet, (&refusal, partition, None));
+            if let Some(queued) = route.queued.as_deref().filter(|_| shard.is_withheld_for_output(slot)) {
+                self.copy_to_alarm_rules(environment, shard, queued, packet);
+            }
         }
         self.withheld_stored_for.is_some()
     }

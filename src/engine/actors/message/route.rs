@@ -21,6 +21,7 @@ use crate::domain::subscription::Grant;
 use crate::mqtt::packet::publish::put_subscription_identifier;
 use crate::mqtt::qos::QoS;
 use crate::mqtt::version::Version;
+use crate::store::CatalogHandle;
 use crate::store::queues::{PartitionLoad, QueueAllowance, Queues};
 
 /// The destinations of all messages to one topic. [`crate::actors::routing::lookup`] computes a route, and
@@ -112,6 +113,20 @@ impl QueuedRoute {
     #[inline]
     pub fn full_output(&self) -> Option<QueueId> {
         self.allowance.full_output(outputs(&self.copies))
+    }
+
+    /// The alarm rules on this route that can take a message in the partition `home`.
+    #[cold]
+    pub fn alarm_rules_with_room(&self, catalog: &CatalogHandle, queues: &Queues, home: u16) -> Vec<QueueId> {
+        if queues.load_for(home, &self.allowance) != PartitionLoad::Free {
+            return Vec::new();
+        }
+        let mut rules = outputs(&self.copies).to_vec();
+        catalog.read(|it| {
+            rules.retain(|id| it.output_of_queue(*id).is_some_and(|output| output.alarm.is_some()))
+        });
+        rules.retain(|id| self.allowance.full_output(&[*id]).is_none());
+        rules
     }
 
     /// The credit for a payload's copies in further partitions, and for its entries in further queues. The first copy

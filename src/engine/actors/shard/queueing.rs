@@ -19,7 +19,7 @@ use crate::domain::queue::command::{QueueChange, QueueCommand, appended_bytes};
 use crate::domain::queue::copies::{appends, each_partition, of_outputs, partitions_of};
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::once::PublishTag;
-use crate::domain::queue::{QueueAddress, QueuedMessage};
+use crate::domain::queue::{QueueAddress, QueueId, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::store::Urgency;
@@ -138,6 +138,24 @@ impl ShardState {
         }
     }
 
+    /// Adds a rejected message to the queues of these alarm rules, without waiting for the commit.
+    pub fn queue_for_alarm_rules(
+        &mut self,
+        route: &QueuedRoute,
+        rules: Vec<QueueId>,
+        message: Arc<QueuedMessage>,
+        (home, epoch): (u16, u64),
+    ) {
+        let PartitionBatch { batch, bytes, .. } = self.batch(home, epoch, Urgency::Deferrable);
+        batch.stamp = batch.stamp.max(route.stamp);
+        *bytes += message.bytes();
+        route.allowance.charge(message.bytes());
+        batch.commands.push(QueueCommand::Append(rules, message));
+        if *bytes >= BATCH_BYTES.get() {
+            self.submit_batch(home);
+        }
+    }
+
     /// Makes `pending` wait until the earlier messages of its connection are committed. Returns how many times
     /// `pending` will be settled.
     pub fn after_queued(&mut self, pending: PendingSlot) -> u16 {
@@ -201,6 +219,11 @@ impl ShardState {
     /// Whether [`Self::withhold`] was called for the connection.
     pub fn is_withheld(&self, slot: OutboxSlot) -> bool {
         self.queueing.withheld.contains_key(&slot.into())
+    }
+
+    /// Whether the connection is withheld because an output was full.
+    pub fn is_withheld_for_output(&self, slot: OutboxSlot) -> bool {
+        self.queueing.withheld.get(&slot.into()).is_some_and(|shortage| shortage.output.is_some())
     }
 
     /// Sends a queued message with QoS 0.

@@ -66,8 +66,7 @@ pub(super) fn output_to_wire(output: &Output) -> pb::Output {
 
 /// Only the definition tells a stated limit from a default, in every format.
 fn stated_limits(definition: &str) -> StatedLimits {
-    let keys = json_value::parse(definition.as_bytes()).unwrap_or_default();
-    StatedLimits { bytes: !keys["queue"]["bytes"].is_null(), age: !keys["queue"]["age"].is_null() }
+    StatedLimits::of(&json_value::parse(definition.as_bytes()).unwrap_or_default())
 }
 
 pub(super) fn output_from_wire(output: pb::Output) -> Result<Arc<Output>, WireError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Fixture, create_registry};
 use crate::domain::catalog::{Change, Command, Limit, OutputChange, Rejection};
 use crate::domain::id::RegistryId;
-use crate::domain::output::{Intake, Output, StatedLimits};
+use crate::domain::output::{Intake, Output, OutputSizeLimit, StatedLimits};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueLimits;
 use crate::domain::queue::policy::QueuePolicy;
@@ -87,15 +87,20 @@ fn quotas_reject_new_outputs_but_allow_updates() {
 /// An output dropped acknowledged messages at 1 GiB or after a week, beside an empty disk.
 #[test]
 fn only_stated_limits_make_an_output_drop_messages() {
+    use OutputSizeLimit::{Auto, Exact, Unlimited};
+
     let policies = |bytes, age, has_auto| {
         let output = Output { stated_limits: StatedLimits { bytes, age }, ..output("r1", &[]) };
         [output.id, output.dead_letters()].map(|id| output.queue_policy(id, has_auto))
     };
-    let [messages, dead] = policies(false, false, true);
+    let [messages, dead] = policies(Auto, true, true);
+    assert!(messages.is_auto() && !messages.is_unbounded() && dead == policies(Unlimited, true, true)[1]);
+    assert_eq!(messages.ceiling, QueueLimits { age_max_s: 60, ..QueueLimits::UNLIMITED });
+    let [messages, dead] = policies(Unlimited, false, true);
     assert_eq!(messages, QueuePolicy::exactly(QueueLimits::UNLIMITED));
     assert_eq!((dead.floor.bytes_max, dead.ceiling), (4096, QueueLimits::UNLIMITED));
     let of_bytes = QueuePolicy::exactly(QueueLimits { bytes_max: 4096, ..QueueLimits::UNLIMITED });
-    assert_eq!(policies(true, false, true), [of_bytes; 2]);
-    assert!(policies(false, true, true).iter().all(|it| it.ceiling.age_max_s == 60));
-    assert_eq!(policies(false, false, false), policies(true, true, true));
+    assert_eq!(policies(Exact, false, true), [of_bytes; 2]);
+    assert!(policies(Unlimited, true, true).iter().all(|it| it.ceiling.age_max_s == 60));
+    assert_eq!(policies(Unlimited, false, false), policies(Exact, true, true));
 }
