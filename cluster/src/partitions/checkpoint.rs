@@ -27,6 +27,8 @@ const UNCOMPACTED_RUNS_TOLERATED: usize = 16;
 const INTERVAL_PER_UNCOMPACTED_RUN: Duration = Duration::from_secs(2);
 /// Backpressure starts when this many checkpoints' worth of data arrives during one checkpoint.
 const BACKPRESSURE_FACTOR: u64 = 2;
+/// Snapshots wait for a running compaction once they have added this many checkpoints' worth of data.
+const UNCOMPACTED_CHECKPOINTS_MAX: u64 = 2;
 /// A commit takes several turns. After a save that took this long, as after a broadcast to a large fleet, the next
 /// save waits equally long, so that a commit is delayed by one save instead of one in each turn.
 const SLOW_SAVE: Duration = Duration::from_millis(25);
@@ -80,7 +82,9 @@ pub(super) struct Checkpoints {
     /// The log's appended bytes when the last checkpoint began.
     log_bytes: u64,
     /// Bytes that snapshots have written to the tree since then.
-    pub(super) tree_bytes: u64,
+    tree_bytes: u64,
+    /// Bytes that snapshots have written to the tree since the last compaction began.
+    uncompacted_snapshot_bytes: u64,
     /// The tree has changed by other means than saving.
     pub(super) is_dirty: bool,
     /// A save of the last checkpoint has left work for the next.
@@ -106,6 +110,7 @@ impl Checkpoints {
             saved_bytes: 0,
             log_bytes: 0,
             tree_bytes: 0,
+            uncompacted_snapshot_bytes: 0,
             // Garbage may be left from the last process.
             is_dirty: true,
             has_deferred_changes: false,
@@ -115,6 +120,18 @@ impl Checkpoints {
             next_collection_at: now,
             is_congested: false,
         }
+    }
+
+    /// Counts a piece of a snapshot that was written to the tree.
+    pub(super) fn note_snapshot(&mut self, bytes: u64) {
+        self.tree_bytes += bytes;
+        self.uncompacted_snapshot_bytes += bytes;
+    }
+
+    /// Whether snapshots must wait. Flushed tables count three times against the free space until they are compacted,
+    /// so a snapshot that outruns compaction would pause the node's replicas, and then start again.
+    pub(super) fn is_compaction_behind(&self) -> bool {
+        self.is_collecting && self.uncompacted_snapshot_bytes >= UNCOMPACTED_CHECKPOINTS_MAX * self.due_bytes
     }
 
     /// Begins a checkpoint or takes its next step. Returns whether another step follows at once.
@@ -202,6 +219,7 @@ impl Checkpoints {
     fn collect(&mut self, jobs: &Jobs) {
         if let Some(garbage) = self.garbage.take_if(|_| !self.is_collecting) {
             self.is_collecting = true;
+            self.uncompacted_snapshot_bytes = 0;
             let tree = Arc::clone(&self.tree);
             jobs.run(move || records::collect_garbage(&*tree, &garbage).map(|()| JobDone::Collected));
         }

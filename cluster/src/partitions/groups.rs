@@ -288,7 +288,7 @@ impl Groups {
         match group {
             Some(group) if let Some(body) = item.body => {
                 let bytes = group.receive(CallingReplica { replica: item.from, call: item.call }, body, host);
-                self.checkpoints.tree_bytes += bytes as u64;
+                self.checkpoints.note_snapshot(bytes as u64);
                 self.snapshot_bytes += bytes as u64;
             }
             _ => refuse(&item, host),
@@ -411,6 +411,7 @@ impl Groups {
     /// Continues snapshots and checkpoints. Returns whether another turn is needed soon.
     pub(super) fn end_turn(&mut self, host: &mut HostContext) -> io::Result<bool> {
         while !self.checkpoints.is_congested
+            && (!self.checkpoints.is_compaction_behind() || self.intake.is_overdue(host.peers.now))
             && let Some(piece) = self.intake.next(host.peers.now)
         {
             self.deliver(piece, host);

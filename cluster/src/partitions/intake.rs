@@ -13,6 +13,8 @@ use tokio::time::Instant;
 const AHEAD: Duration = Duration::from_millis(5);
 /// A transfer loses its turn if no piece arrives for this long.
 const STALLED: Duration = Duration::from_secs(3);
+/// While a transfer waits for compaction, one piece passes at this interval, so that its sender does not give up.
+const TRICKLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct PieceIntake {
     bytes_per_second: u64,
@@ -46,6 +48,11 @@ impl PieceIntake {
     /// Whether the rate limit may be delaying a piece.
     pub(super) fn is_throttling(&self, now: Instant) -> bool {
         !self.waiting.is_empty() && self.paid_at > now
+    }
+
+    /// Whether the next piece must be written even if compaction is behind.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.paid_at) >= TRICKLE_INTERVAL
     }
 
     /// The next piece that may be written now.
