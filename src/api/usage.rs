@@ -9,6 +9,7 @@ use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::memory::MemoryUse;
 use rookery_engine::domain::memory_parts::MemoryPart;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::queue::lasting_room::ClusterRoom;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 
 use super::operators::{ClusterAnswers, Operators, ask_all};
@@ -98,6 +99,17 @@ impl ResourceUsage {
             })
         });
         Self { ledger: queue_ledger(catalog, backlogs), ..*self }
+    }
+
+    /// The use of queues on disks with this room. `None` stands for no limit.
+    #[must_use]
+    pub fn with_room(&self, room: Option<ClusterRoom>) -> Self {
+        Self {
+            ledger: self.ledger.clone(),
+            limit: room.map(|room| room.bytes.saturating_add(self.ledger.total())),
+            density: room.map_or(self.density, |room| room.density),
+            ..*self
+        }
     }
 
     /// Adds up every resource, in the order of [`SharedResource::ALL`].

@@ -51,6 +51,8 @@ cases!(scrub { rebuild_waits_for_a_majority, single_node_replaces_log_and_snapsh
 
 cases!(space { backlog_on_a_small_disk, backlog_outgrows_one_disk, configured_reserve });
 
+cases!(shortages { restart_beside_a_crowded_disk, temporary_file_on_a_single_node });
+
 cases!(replacement { large_partition, large_partition_with_little_cpu });
 
 cases!(outage { events_beside_another_tenant, states_and_lifecycle_events_of_a_single_registry });

@@ -300,6 +300,10 @@ impl Groups {
         self.storage.log.appended_bytes() + self.snapshot_bytes
     }
 
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.storage.log.size().0
+    }
+
     pub(super) fn cached_bytes(&self) -> u64 {
         self.storage.tree.cached_bytes()
     }

@@ -417,7 +417,7 @@ impl Host {
         self.next_tick = now + TICK;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
             self.measure_space();
-            self.measure_memory();
+            self.measure_storage();
             self.context.is_heartbeat_due = true;
         }
         if self.ticks.is_multiple_of(TICKS_PER_PRUNE) {
@@ -453,10 +453,11 @@ impl Host {
         }
     }
 
-    fn measure_memory(&self) {
+    fn measure_storage(&self) {
         let Storage::Open(groups) = &self.storage else { return };
         let metrics = &self.options.metrics;
         metrics.unsaved_bytes.store(self.context.owner.unsaved_bytes() as u64, Ordering::Relaxed);
+        metrics.log_bytes.store(groups.log_bytes(), Ordering::Relaxed);
         metrics.cached_bytes.store(groups.cached_bytes(), Ordering::Relaxed);
     }
 

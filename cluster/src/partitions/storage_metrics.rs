@@ -13,6 +13,10 @@ pub struct StorageMetrics {
     pub scrubbed_bytes: AtomicU64,
     /// The free space below which the node has no room for messages.
     pub disk_reserve_bytes: AtomicU64,
+    /// The disk space of the tree.
+    pub tree_bytes: AtomicU64,
+    /// The disk space of the log.
+    pub log_bytes: AtomicU64,
     /// The disk space that is set aside for merging the flushed tables.
     pub uncompacted_bytes: AtomicU64,
     /// The memory of the changes that wait for a checkpoint.

@@ -180,6 +180,9 @@ pub struct NodeUsage {
     /// The sessions in `queue_bytes` whose `auto` queues exceed their guaranteed size.
     #[prost(message, repeated, tag = "341")]
     pub grown_sessions: ::prost::alloc::vec::Vec<SessionSizeClass>,
+    /// Absent until the node has opened its queues, and before release 0.12.0.
+    #[prost(message, optional, tag = "470")]
+    pub lasting_disk: ::core::option::Option<LastingDisk>,
 }
 impl ::prost::Name for NodeUsage {
     const NAME: &'static str = "NodeUsage";
@@ -189,6 +192,29 @@ impl ::prost::Name for NodeUsage {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.node.v1.NodeUsage".into()
+    }
+}
+/// A node's disk, without the files that have recently appeared beside its queues.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastingDisk {
+    /// What the queues may still add. Negative within the reserve.
+    #[prost(int64, tag = "1")]
+    pub room_bytes: i64,
+    /// The files of the queues.
+    #[prost(uint64, tag = "2")]
+    pub queue_bytes: u64,
+    /// All other files.
+    #[prost(uint64, tag = "3")]
+    pub other_bytes: u64,
+}
+impl ::prost::Name for LastingDisk {
+    const NAME: &'static str = "LastingDisk";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.LastingDisk".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.LastingDisk".into()
     }
 }
 /// A backlog that is spread over the partitions.

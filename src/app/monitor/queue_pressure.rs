@@ -36,26 +36,34 @@ pub(super) fn grown_sessions(metrics: &QueueMetrics) -> Vec<SessionSizeClass> {
 
 /// The gauges of the spaces that have a backlog.
 #[derive(Default)]
-pub(super) struct PressureGauges(HashMap<SpaceId, PressureGauge>);
+pub(super) struct PressureGauges {
+    gauges: HashMap<SpaceId, PressureGauge>,
+    /// Whether the last measurement has set a level for any space.
+    pub(super) is_trimming: bool,
+}
 
 impl PressureGauges {
-    /// Adds a measurement, and sets the pressure in the allowances of each space.
+    /// Adds a measurement, and sets the pressure in the allowances of each space. `lasting` is `usage` without the
+    /// shortages that may pass.
     pub(super) fn update(
         &mut self,
         spaces: &Spaces,
         catalog: &Catalog,
         usage: &ResourceUsage,
+        lasting: &ResourceUsage,
         reports: &[(String, NodeUsage)],
     ) {
-        let mut backlogs = backlogs(catalog, usage, reports);
-        self.0.retain(|id, _| catalog.folder_of_space(id).is_some());
-        for id in self.0.keys() {
+        let mut backlogs = backlogs(catalog, usage, lasting, reports);
+        self.is_trimming = false;
+        self.gauges.retain(|id, _| catalog.folder_of_space(id).is_some());
+        for id in self.gauges.keys() {
             backlogs.entry(id.clone()).or_default();
         }
         for (id, backlog) in backlogs {
-            let pressure = self.0.entry(id.clone()).or_default().update(&backlog);
+            let pressure = self.gauges.entry(id.clone()).or_default().update(&backlog);
+            self.is_trimming |= pressure.trim.is_some();
             if backlog.held_bytes == 0 && pressure == QueuePressure::default() {
-                self.0.remove(&id);
+                self.gauges.remove(&id);
             }
             // Outputs that publish into their own space must not wait for each other.
             let mut draining = pressure.clone();
@@ -72,6 +80,7 @@ impl PressureGauges {
 fn backlogs(
     catalog: &Catalog,
     usage: &ResourceUsage,
+    lasting: &ResourceUsage,
     reports: &[(String, NodeUsage)],
 ) -> HashMap<SpaceId, SpaceBacklog> {
     let holding = |(id, held_bytes): (&SpaceId, u64)| {
@@ -102,10 +111,15 @@ fn backlogs(
             unbounded.add(folder, id, backlog.unbounded_bytes());
         }
     }
+    let nothing = UsageLedger::default();
     for (id, backlog) in &mut all {
         let Some(folder) = catalog.folder_of_space(id) else { continue };
-        backlog.headroom_bytes = usage.headroom(catalog, folder, id, &UsageLedger::default());
-        backlog.undisturbed_headroom_bytes = usage.headroom(catalog, folder, id, &unbounded);
+        backlog.headroom_bytes = usage.headroom(catalog, folder, id, &nothing);
+        let lasting_headroom = |freed| {
+            lasting.headroom(catalog, folder, id, freed).max(usage.headroom(catalog, folder, id, freed))
+        };
+        backlog.lasting_headroom_bytes = lasting_headroom(&nothing);
+        backlog.undisturbed_headroom_bytes = lasting_headroom(&unbounded);
     }
     all
 }

@@ -26,6 +26,7 @@ use rookery_proto::rookery::node::v1::{
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
+use super::lasting_disks::LastingDisks;
 use super::memory_parts;
 use super::queue_pressure::{self, PressureGauges};
 use crate::api::usage::{ResourceUsage, memory_of};
@@ -68,6 +69,7 @@ pub struct SharingMonitor {
     peer_memory: Mutex<Vec<MemoryUse>>,
     queue_bytes: Mutex<QueuedBytes>,
     pressure: Mutex<PressureGauges>,
+    disks: Mutex<LastingDisks>,
     reports: Mutex<Arc<Vec<(String, NodeUsage)>>>,
 }
 
@@ -89,6 +91,7 @@ impl SharingMonitor {
             peer_memory: Mutex::default(),
             queue_bytes: Mutex::default(),
             pressure: Mutex::default(),
+            disks: Mutex::new(LastingDisks::new()),
             reports: Mutex::default(),
         }
     }
@@ -112,6 +115,7 @@ impl SharingMonitor {
             grown_sessions: queued.grown_sessions,
             disk_room_bytes: known(self.environment.queues.disk_room(u64::MAX)),
             disk_used_bytes: if_limiting(status.disk_total_bytes.saturating_sub(status.disk_free_bytes)),
+            lasting_disk: self.disks.lock().report(),
             connections_max: self.environment.spaces.connections_max.get().copied().unwrap_or_default(),
             memory_used_bytes: memory.used_bytes,
             memory_limit_bytes: known(memory.limit_bytes),
@@ -197,6 +201,7 @@ impl SharingMonitor {
         breakdown.add(MemoryPart::Connections, socket_bytes);
         *self.socket_bytes.lock() = socket_bytes;
         *self.breakdown.lock() = breakdown;
+        self.disks.lock().measure(&self.store);
         reports.push((String::new(), self.report()));
         self.limit_queues(&catalog, &reports);
         self.renew_reserves(&catalog);
@@ -227,7 +232,16 @@ impl SharingMonitor {
     fn limit_queues(&self, catalog: &Catalog, reports: &[(String, NodeUsage)]) {
         let whole = ResourceUsage::new(SharedResource::QueueBytes, catalog, reports);
         let draining = whole.without_local_outputs(catalog, reports);
-        self.pressure.lock().update(&self.environment.spaces, catalog, &whole, reports);
+        let is_trimming = self.pressure.lock().is_trimming;
+        let room =
+            self.disks.lock().update((&self.store, catalog), reports, whole.ledger.total(), is_trimming);
+        self.pressure.lock().update(
+            &self.environment.spaces,
+            catalog,
+            &whole,
+            &whole.with_room(room),
+            reports,
+        );
         for space in self.environment.spaces.all() {
             let Some(folder) = catalog.folder_of_space(&space.id) else { continue };
             let quota = catalog.folder_quota(folder, SharedResource::QueueBytes);

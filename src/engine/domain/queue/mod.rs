@@ -6,8 +6,8 @@
 //! A [`feed`] delivers one queue to a client. QoS 2 needs [`once`] and the record of [`exchanges`]. The [`assigner`] of
 //! a shared subscription assigns messages to each [`shared_subscription_feed`] that requests them. In the queue of an
 //! output, a message has an [`envelope`]. [`inheritance`] adjusts a recovered partition.
-//! A [`policy`] gives the range of a queue's limits, and [`pressure`] says where in that range the free disk space puts
-//! them. [`spool_work`] estimates what a stored message costs the partitions.
+//! A [`policy`] gives the range of a queue's limits, and [`pressure`] says where in that range the [`lasting_room`]
+//! puts them. [`spool_work`] estimates what a stored message costs the partitions.
 
 pub mod assigner;
 pub mod command;
@@ -17,6 +17,7 @@ pub mod exchanges;
 pub mod feed;
 pub mod inheritance;
 pub mod invariants;
+pub mod lasting_room;
 pub mod ledger;
 pub mod message;
 pub mod once;

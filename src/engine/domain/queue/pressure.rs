@@ -50,7 +50,9 @@ pub struct SpaceBacklog {
     /// The total of all queues.
     pub held_bytes: u64,
     pub headroom_bytes: u64,
-    /// The headroom if no other space had a backlog in an output without a size limit.
+    /// The headroom without the shortages that may pass ([`super::lasting_room`]). Only trimming follows it.
+    pub lasting_headroom_bytes: u64,
+    /// The lasting headroom if no other space had a backlog in an output without a size limit.
     pub undisturbed_headroom_bytes: u64,
     pub joint: Vec<JointBacklog>,
     /// The size and number of the sessions' `auto` queues that exceed their floor.
@@ -78,7 +80,7 @@ impl SpaceBacklog {
         let share = |headroom_bytes| self.held_bytes.saturating_add(headroom_bytes);
         let unbounded_bytes = self.unbounded_bytes();
         let allowed_bytes = (share(self.undisturbed_headroom_bytes) / 4 * 3)
-            .min((share(self.headroom_bytes) / 8 * 7).saturating_sub(unbounded_bytes));
+            .min((share(self.lasting_headroom_bytes) / 8 * 7).saturating_sub(unbounded_bytes));
         let held_bytes = self.held_bytes.saturating_sub(unbounded_bytes);
         if held_bytes <= allowed_bytes - allowed_bytes / NEAR_BOUND_FRACTION {
             return None;

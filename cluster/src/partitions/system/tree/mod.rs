@@ -132,6 +132,7 @@ impl LsmTree {
             compactions: Arc::default(),
         };
         opened.load_garbage_count()?;
+        opened.budget.metrics.tree_bytes.store(opened.disk_bytes(), Ordering::Relaxed);
         Ok(opened)
     }
 
@@ -154,6 +155,7 @@ impl LsmTree {
     /// reference to what was replaced: freeing or deleting that is slow.
     fn release_versions(&self) -> lsm_tree::Result<()> {
         self.budget.set_uncompacted_bytes(self.next_compaction_bytes());
+        self.budget.metrics.tree_bytes.store(self.disk_bytes(), Ordering::Relaxed);
         let watermark = self.watermark();
         self.tree.get_version_history_lock().maintenance(&self.path, watermark)
     }

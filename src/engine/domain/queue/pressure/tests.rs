@@ -14,6 +14,7 @@ fn backlog(outputs: &[u64], sessions: &[u64]) -> SpaceBacklog {
     SpaceBacklog {
         held_bytes,
         headroom_bytes: SHARE - held_bytes,
+        lasting_headroom_bytes: SHARE - held_bytes,
         undisturbed_headroom_bytes: SHARE - held_bytes,
         joint: (0..).zip(outputs).map(output).collect(),
         grown_sessions: sessions.iter().map(|size| (size * GIB, 1)).collect(),
@@ -79,7 +80,7 @@ fn an_output_is_full_before_its_growth_causes_a_trim() {
         assert_eq!(full(&settled(&at_bound)), [0], "{session}");
         assert!(level(&at_bound).is_none_or(|level| level >= session), "{session}");
     }
-    let beside_another_space = SpaceBacklog { headroom_bytes: 100 * GIB, ..backlog(&[], &[600]) };
+    let beside_another_space = SpaceBacklog { lasting_headroom_bytes: 100 * GIB, ..backlog(&[], &[600]) };
     assert_eq!(level(&beside_another_space), Some(600));
 }
 
