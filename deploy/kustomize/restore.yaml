@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/name: rookery
     app.kubernetes.io/version: 0.12.0
   annotations:
-    rookery/checksum: 58aad1fa2bc04cff
+    rookery/checksum: e52270955722ec4f
 spec:
   # The first attempts can fail while the old node is still terminating.
   backoffLimit: 6

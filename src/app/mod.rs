@@ -243,7 +243,7 @@ pub async fn start(
     let node = (&store, &environment, &drain);
     let conditions = answer_questions(&peers, release, node, token, audit_log, config)?;
     watch(&service, &store, &environment, &conditions, config, origin);
-    conditions.time.until_ready().await;
+    lifecycle::start::until_ready(&store, &conditions.time).await;
 
     let parts = parts::ListenerParts {
         environment: &environment,

@@ -7,11 +7,14 @@
 //! The `age` format uses the same construction, but its crate has over a hundred dependencies, for key types and
 //! translations that are not needed here.
 
+use std::cell::RefCell;
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom as _, SystemRandom};
+use rookery_engine::store::backup::BackupBytes;
 
 /// The header of an encrypted file, including the format version.
 pub const MAGIC: &[u8; 17] = b"rookery sealed 1\n";
@@ -20,16 +23,10 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const TAG_BYTES: usize = 16;
 const PURPOSE: &[u8] = b"rookery backup";
 
-/// Why a file could not be unsealed.
+/// Authentication has failed.
 #[derive(Debug, thiserror::Error)]
-pub enum UnsealError {
-    /// One of the files cannot be read or written.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// Authentication failed.
-    #[error("cannot be decrypted: the key is wrong, or the file is modified or truncated")]
-    Refused,
-}
+#[error("cannot be decrypted: the key is wrong, or the file is modified or truncated")]
+struct UnsealError;
 
 /// Encrypts all of `plain`.
 ///
@@ -59,27 +56,45 @@ pub fn seal(secret: &[u8], plain: &mut impl Read, sealed: &mut impl Write) -> io
     }
 }
 
-/// Decrypts `sealed`, which must be positioned after [`MAGIC`]. After an error, the output is authentic but incomplete.
-///
-/// # Errors
-/// [`UnsealError`].
-pub fn unseal(secret: &[u8], sealed: &mut impl Read, plain: &mut impl Write) -> Result<(), UnsealError> {
-    let salt = read_chunk(sealed, SALT_BYTES)?;
-    if salt.len() != SALT_BYTES {
-        return Err(UnsealError::Refused);
+/// An encrypted backup that is decrypted as it is read.
+pub struct SealedBackup<R = File>(RefCell<SealedReader<R>>);
+
+impl<R: Read + Seek> SealedBackup<R> {
+    /// Checks the secret against the last chunk, which also shows a truncation.
+    ///
+    /// # Errors
+    /// If reading or decrypting fails.
+    pub fn open(secret: &[u8], sealed: R) -> io::Result<Self> {
+        let mut reader = SealedReader::new(secret, sealed)?;
+        reader.decrypt(reader.chunk_count.saturating_sub(1))?;
+        Ok(Self(RefCell::new(reader)))
     }
-    let mut chunks = Chunks::new(secret, &salt);
-    let mut chunk = read_chunk(sealed, CHUNK_BYTES + TAG_BYTES)?;
-    loop {
-        let next = read_chunk(sealed, CHUNK_BYTES + TAG_BYTES)?;
-        let is_last = next.is_empty();
-        let (nonce, bound) = chunks.next(is_last);
-        let opened = chunks.key.open_in_place(nonce, bound, &mut chunk).map_err(|_| UnsealError::Refused)?;
-        plain.write_all(opened)?;
-        if is_last {
-            return Ok(());
+
+    /// Authenticates the whole file, and writes the first `bytes` of its plaintext.
+    ///
+    /// # Errors
+    /// If reading, decrypting or writing fails. The output is then authentic but incomplete.
+    pub fn copy_start(&self, mut bytes: u64, plain: &mut impl Write) -> io::Result<()> {
+        let reader = &mut *self.0.borrow_mut();
+        for index in 0..reader.chunk_count {
+            let chunk = reader.decrypt(index)?;
+            let wanted = bytes.min(chunk.len() as u64);
+            plain.write_all(&chunk[..wanted as usize])?;
+            bytes -= wanted;
         }
-        chunk = next;
+        Ok(())
+    }
+}
+
+impl<R: Read + Seek> BackupBytes for SealedBackup<R> {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.0.borrow().plain_bytes)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let reader = &mut *self.0.borrow_mut();
+        reader.position = offset;
+        reader.read(buffer)
     }
 }
 
@@ -108,6 +123,18 @@ impl<R: Read + Seek> SealedReader<R> {
         let plain_bytes = body_bytes.saturating_sub(chunk_count * TAG_BYTES as u64);
         Ok(Self { sealed, chunks, chunk_count, plain_bytes, position: 0 })
     }
+
+    /// The plaintext of one chunk.
+    fn decrypt(&mut self, index: u64) -> io::Result<Vec<u8>> {
+        self.sealed.seek(SeekFrom::Start(Self::START + index * Self::STRIDE))?;
+        let mut chunk = read_chunk(&mut self.sealed, CHUNK_BYTES + TAG_BYTES)?;
+        self.chunks.next = index;
+        let (nonce, bound) = self.chunks.next(index + 1 == self.chunk_count);
+        let opened = self.chunks.key.open_in_place(nonce, bound, &mut chunk);
+        let plain_bytes = opened.map_err(|_| io::Error::other(UnsealError))?.len();
+        chunk.truncate(plain_bytes);
+        Ok(chunk)
+    }
 }
 
 impl<R: Read + Seek> Read for SealedReader<R> {
@@ -116,13 +143,7 @@ impl<R: Read + Seek> Read for SealedReader<R> {
             return Ok(0);
         }
         let (index, offset) = (self.position / CHUNK_BYTES as u64, self.position % CHUNK_BYTES as u64);
-        self.sealed.seek(SeekFrom::Start(Self::START + index * Self::STRIDE))?;
-        let mut chunk = read_chunk(&mut self.sealed, CHUNK_BYTES + TAG_BYTES)?;
-        self.chunks.next = index;
-        let (nonce, bound) = self.chunks.next(index + 1 == self.chunk_count);
-        let opened = self.chunks.key.open_in_place(nonce, bound, &mut chunk);
-        let opened = opened.map_err(|_| io::Error::other(UnsealError::Refused))?;
-        let count = opened.get(offset as usize..).unwrap_or_default().read(buffer)?;
+        let count = self.decrypt(index)?.get(offset as usize..).unwrap_or_default().read(buffer)?;
         self.position += count as u64;
         Ok(count)
     }
@@ -199,10 +220,12 @@ mod tests {
 
     fn opened(secret: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
         let mut plain = Vec::new();
-        match unseal(secret, &mut &sealed[MAGIC.len()..], &mut plain) {
+        match SealedBackup::open(secret, io::Cursor::new(sealed))
+            .and_then(|it| it.copy_start(u64::MAX, &mut plain))
+        {
             Ok(()) => Some(plain),
-            Err(UnsealError::Refused) => None,
-            Err(UnsealError::Io(error)) => panic!("{error}"),
+            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<UnsealError>()) => None,
+            Err(error) => panic!("{error}"),
         }
     }
 

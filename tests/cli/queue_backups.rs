@@ -1,6 +1,7 @@
 //! Backups with queues, from the file to the clients of a new node.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::Path;
 
 use rookery_harness::client::Client;
@@ -129,4 +130,44 @@ fn queues_that_do_not_fit_are_left_out_and_the_last_complete_backup_stays() {
     let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("it prints JSON");
     assert!(made["brokers"] == 1 && made.get("sessions").is_none(), "{made}");
     assert_eq!(fs::read_dir(disk.path()).expect("it is there").count(), 2);
+    assert_eq!(json(&node, &["status"])["last_backup"]["incomplete"], true);
+}
+
+/// A restore wrote until the disk was full, needed a decrypted copy of the queues too, and named no way out.
+#[test]
+fn a_restore_needs_room_only_for_its_data_and_otherwise_names_the_ways_out() {
+    let Some(disk) = SmallDisk::mount(16) else { return };
+    let (node, directory) = (Node::start(binary()), janitor::new_directory("queues-"));
+    let (key, file) = (directory.join("key"), directory.join("backup").display().to_string());
+    fs::write(&key, "k".repeat(32)).expect("it is written");
+    let key = format!("--key-file={}", key.display());
+    block_on(async {
+        let login = leave_backlog(&node).await;
+        let mut publisher = Client::connected_tcp(&node, &Connect::new("").login(&login, PASSWORD)).await;
+        let mut noise = fs::File::open("/dev/urandom").expect("it is there");
+        for _ in 0..48 {
+            let mut payload = vec![0; PAYLOAD_BYTES];
+            noise.read_exact(&mut payload).expect("it is read");
+            publisher.publish("big", &payload).await;
+        }
+    });
+    json(&node, &["backup", "create", &file, &key]);
+    let data = disk.path().join("data");
+    let restore = |flags: &[&str]| {
+        let mut command = bare(&["backup", "restore", &file, &key, "--replace", "--to"]);
+        command.arg(&data).args(flags).output().expect("it starts")
+    };
+    let output = restore(&[]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+
+    let names =
+        || fs::read_dir(&data).expect("it is there").flatten().map(|it| it.file_name()).collect::<Vec<_>>();
+    let before = names();
+    let said = failed(&restore(&[]));
+    for words in ["need at least", "nothing was changed", "existing data", "--queues=false", "restore.queues"]
+    {
+        assert!(said.contains(words), "{said}");
+    }
+    assert_eq!(names(), before);
+    assert!(restore(&["--queues=false"]).status.success());
 }

@@ -167,6 +167,46 @@ fn downtime_expires_nothing_but_running_time_does() {
     block_on(until("the sessions expire", || ops::metric(&node, "rookery_sessions_offline") == Some(0.0)));
 }
 
+/// A backup that was restored after eight days lost its sessions at the first start, and later still their messages.
+#[test]
+fn the_time_since_a_backup_expires_commands_and_tokens_but_no_queue() {
+    let (machine, folder) = (Machine::healthy(), janitor::new_directory("late-restore-"));
+    let (old, data, backups) = (Node::start(binary()), folder.join("data"), folder.display().to_string());
+    let subscribers = Subscribers::create(&old, &json(&old, &CREATE_BROKER));
+    subscribers.publish(&old, "before");
+    run(&old, &["registry", "create", "depot"]);
+    run(&old, &["device", "create", "pump", "--registry-name", "depot"]);
+    let command = id(&json(&old, &["command", "send", "pump", "-m", "open", "--expires", "2d"]));
+    let token = json(&old, &["token", "create", "guest", "--role", "viewer", "--expires", "2d"]);
+    run(&old, &["backup", "create", "--directory", &backups]);
+
+    // The restore and the first start are each a week late.
+    machine.set_clock_offset(8 * DAY_S);
+    let output =
+        bare(&["backup", "restore", &backups, "--to"]).arg(&data).envs(machine.environment()).output();
+    assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+    fs::write(data.join("admin.token"), old.admin_token()).expect("it is written");
+    machine.set_clock_offset(16 * DAY_S);
+    let node = start_on(&machine, &data);
+    block_on(let_time_pass(EXPIRY_ROUND));
+    subscribers.expect(&node, &["before"]);
+
+    let token_file = folder.join("guest.token");
+    fs::write(&token_file, token["secret"].as_str().expect("it is a text")).expect("it is written");
+    let late = |words: &[&str]| {
+        let mut command = bare(words);
+        command.arg("--data-dir").arg(&data).arg(format!("--endpoint={}", node.address("api")));
+        command.envs(machine.environment()).output().expect("it starts")
+    };
+    let said = failed(&late(&["registry", "list", "--token-file", &token_file.display().to_string()]));
+    assert!(said.contains("UNAUTHENTICATED"), "{said}");
+    let shown = late(&["command", "get", "pump", &command]);
+    assert!(
+        text(&shown.stdout).contains("status: expired") || failed(&shown).contains("NOT_FOUND"),
+        "{shown:?}"
+    );
+}
+
 /// A cluster that booted in the past deleted its sessions and messages as soon as NTP set the clocks.
 #[test]
 fn a_cluster_keeps_its_queues_across_downtime_and_boots_in_the_past() {
@@ -218,27 +258,6 @@ fn a_single_node_ignores_and_reports_a_clock_that_is_not_set() {
 
     run(&node, &["cluster", "wait", "--allow-no-redundancy"]);
     assert!(failed(&call(&node, &["cluster", "wait", "--timeout", "3"])).contains("not safe to continue"));
-}
-
-/// A backup that was restored after eight days lost all its sessions at the first start.
-#[test]
-fn a_restore_restarts_the_expiry_of_sessions_but_not_the_age_of_messages() {
-    let machine = Machine::healthy();
-    machine.set_clock_offset(-8 * DAY_S);
-    let old = start_on(&machine, &janitor::new_directory("old-"));
-    let subscribers = Subscribers::create(&old, &json(&old, &CREATE_BROKER));
-    subscribers.publish(&old, "eight days old");
-    let file = janitor::new_directory("backup-").join("backup");
-    run(&old, &["backup", "create", "--queues", &file.display().to_string()]);
-
-    let data = janitor::new_directory("restored-");
-    let output = bare(&["backup", "restore"]).arg(&file).arg("--to").arg(&data).output().expect("it starts");
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    let node = Node::start_in(binary(), &data, &[]);
-    let dropped = || ops::metric(&node, "rookery_queue_dropped_total{reason=\"age\"}");
-    block_on(until("the old messages are dropped", || dropped() == Some(SESSIONS as f64)));
-    subscribers.publish(&node, "new");
-    subscribers.expect(&node, &["new"]);
 }
 
 /// With all replicas of one node failed, the status said that the queues survive the loss of another.

@@ -71,6 +71,22 @@ tests:
           - {labels: '{alertname="RookeryReplicaRebuilt"}', value: 1}
           - {labels: '{alertname="RookeryReplicasConflict"}', value: 1}
 
+  - name: backups alert once for all nodes, and only if they have stopped or lack their queues
+    interval: 1m
+    input_series:
+      - {series: 'rookery_last_backup_age_seconds{job="stopped", instance="a"}', values: 129600+60x20}
+      - {series: 'rookery_last_backup_age_seconds{job="stopped", instance="b"}', values: 129600+60x20}
+      - {series: 'rookery_last_backup_incomplete{job="stopped", instance="a"}', values: 0+0x20}
+      - {series: 'rookery_last_backup_age_seconds{job="nightly", instance="a"}', values: 86400+60x20}
+      - {series: 'rookery_last_backup_age_seconds{job="nightly", instance="cut-off"}', values: 200000+60x20}
+      - {series: 'rookery_last_backup_incomplete{job="nightly", instance="a"}', values: 1+0x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="RookeryBackupsStopped", job="stopped"}', value: 1}
+          - {labels: '{alertname="RookeryBackupIncomplete", job="nightly"}', value: 1}
+
   - name: memory and quotas alert near a known limit, and a quota only once for all nodes
     interval: 1m
     input_series:

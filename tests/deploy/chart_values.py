@@ -132,6 +132,12 @@ class ChartValues(unittest.TestCase):
         self.assertEqual([it["value"] for it in container["env"] if it["name"] == "ROOKERY_LOG__FORMAT"], ["text"])
         self.assertEqual([voter["priorityClassName"], voter["volumes"][-1]["name"], container["volumeMounts"][-1]["name"]], ["high", "extra", "extra"])
 
+    def test_a_restore_discards_the_queues_only_on_request(self):
+        """The job could not restore a backup whose queues did not fit into the volume."""
+        for value, expected in {"null": "--replace", "true": "--replace", "false": "--queues=false"}.items():
+            job = pods(render(f"restore: {{queues: {value}}}", ALL_PODS))["rookery-restore"]
+            self.assertEqual(job["spec"]["containers"][0]["args"][-1], expected)
+
     def test_only_voters_wait_for_a_machine_of_their_own(self):
         for value, expected in {"null": None, "1": None, "3": 3}.items():
             made = pods(render(f"voters: {{minMachines: {value}}}"))

@@ -48,4 +48,13 @@ cases!(random_operators { short, long });
 
 cases!(mounts { without_a_cache, with_a_cache });
 
-cases!(restores { paused_outputs, queues, lineage, replaced_admin_tokens });
+cases!(restores {
+    paused_outputs,
+    queues,
+    first_clients_stay_connected,
+    lineage,
+    directory_after_an_earlier_restore,
+    age_of_the_last_backup,
+    queues_that_take_too_long,
+    replaced_admin_tokens
+});

@@ -16,7 +16,7 @@ fn run_command(arguments: &[&str]) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Outputs, alarm rules, authenticators and quotas have metrics only while they exist. No client uses these ones.
+/// Outputs, alarm rules, authenticators, quotas and backups have metrics only if they exist. No client uses these.
 async fn add_resources() {
     let (fixture, node) = (crate::fixture().await, crate::node());
     run_command(&[
@@ -42,6 +42,8 @@ async fn add_resources() {
     std::fs::write(&fleet, text).expect("the directory is writable");
     run_command(&["apply", &format!("--file={}", fleet.display())]);
     run_command(&["quota", "set", "unused", "--outputs=1"]);
+    let backups = janitor::new_directory("metrics-");
+    run_command(&["backup", "create", "--queues=false", &format!("--directory={}", backups.display())]);
     let is_counted = async || ops::get(node, "/metrics").1.contains("rookery_output_messages").then_some(());
     eventually("the counters of the output", is_counted).await;
 }

@@ -24,6 +24,21 @@ pub fn encode(piece: &BackupPiece) -> Bytes {
     [&(piece.encoded_len() as u32).to_le_bytes()[..], &piece.encode_to_vec()].concat().into()
 }
 
+/// A lower bound of the disk space that a piece takes once it is restored. Compresses the values as the tree does.
+#[must_use]
+pub fn restored_bytes_min(piece: &BackupPiece) -> u64 {
+    let (mut block, mut bytes) = (Vec::new(), 0);
+    for (position, record) in (1..).zip(&piece.records) {
+        block.extend_from_slice(&record.value);
+        if block.len() >= system::BLOCK_BYTES as usize || position == piece.records.len() {
+            bytes += lz4_flex::block::compress(&block).len() as u64;
+            block.clear();
+        }
+    }
+    // The tree's blocks end at other records, and may compress slightly better.
+    bytes - bytes / 16
+}
+
 /// Calls `visit` for each piece of a backup. Returns the partitions that are complete.
 ///
 /// # Errors

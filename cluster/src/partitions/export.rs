@@ -46,7 +46,7 @@ impl Exports {
             _ => (begin()?.peekable(), 0),
         };
         let (records, is_last) = records::next_piece(&mut scan)?;
-        let piece = BackupPiece { partition: partition.into(), number, records, is_last };
+        let piece = BackupPiece { partition: partition.into(), number, records, is_last, backup_began_at: 0 };
         let piece = Bytes::from(piece.encode_to_vec());
         let oldest = self.0.iter().min_by_key(|(_, export)| export.asked_at).map(|(transfer, _)| *transfer);
         if let Some(oldest) = oldest.filter(|_| self.0.len() >= EXPORTS_MAX) {

@@ -10,7 +10,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -47,24 +47,52 @@ pub(super) fn is_in(backup: &mut (impl Read + Seek)) -> io::Result<bool> {
     Ok(&read_array::<8>(backup)? == MAGIC)
 }
 
-/// An attachment whose checksum was verified.
-pub(super) struct Attachment {
-    file: File,
-    /// The file offset at which the snapshot ends and the attachment starts.
-    pub(super) offset: u64,
-    bytes: u64,
+/// The plaintext of a backup, which need not be in a file.
+pub trait BackupBytes {
+    /// The size of the plaintext.
+    ///
+    /// # Errors
+    /// If it cannot be determined.
+    fn size(&self) -> io::Result<u64>;
+
+    /// Reads from `offset` on, and returns the number of bytes.
+    ///
+    /// # Errors
+    /// If reading fails.
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 }
 
-impl Attachment {
-    /// Locates and verifies the attachment of a backup file, if there is one. Reads the whole attachment.
-    pub(super) fn find(file: File) -> io::Result<Option<Attachment>> {
-        let mut trailer = [0; TRAILER_BYTES];
-        let Some(end) = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
-        file.read_exact_at(&mut trailer, end)?;
-        let Some(bytes) = trailer.first_chunk().filter(|_| trailer.ends_with(MAGIC)) else { return Ok(None) };
-        let bytes = u64::from_le_bytes(*bytes);
-        let mismatch = || io::Error::other("the checksum of its queues does not match");
-        let attachment = Attachment { file, offset: end.checked_sub(bytes).ok_or_else(mismatch)?, bytes };
+impl BackupBytes for File {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        FileExt::read_at(self, buffer, offset)
+    }
+}
+
+/// The size of the snapshot at the start of a backup. Verifies no checksum.
+///
+/// # Errors
+/// If reading fails, or the end of the backup is invalid.
+pub fn snapshot_bytes(backup: &dyn BackupBytes) -> io::Result<u64> {
+    Attachment::locate(backup)?.map_or_else(|| backup.size(), |attachment| Ok(attachment.offset))
+}
+
+/// The attachment of one backup.
+pub(super) struct Attachment<'a> {
+    backup: &'a dyn BackupBytes,
+    /// The offset at which the snapshot ends and the attachment starts.
+    offset: u64,
+    bytes: u64,
+    trailer: [u8; TRAILER_BYTES],
+}
+
+impl<'a> Attachment<'a> {
+    /// Locates and verifies the attachment of a backup, if there is one. Reads the whole attachment.
+    pub(super) fn find(backup: &'a dyn BackupBytes) -> io::Result<Option<Self>> {
+        let Some(attachment) = Self::locate(backup)? else { return Ok(None) };
         let (mut source, mut sum) = (attachment.read(), AttachmentWriter::default());
         while let chunk @ [_, ..] = source.fill_buf()? {
             let count = chunk.len();
@@ -72,24 +100,36 @@ impl Attachment {
             source.consume(count);
         }
         drop(source);
-        if sum.trailer() == trailer[..] { Ok(Some(attachment)) } else { Err(mismatch()) }
+        if sum.trailer() == attachment.trailer[..] { Ok(Some(attachment)) } else { Err(mismatch()) }
+    }
+
+    fn locate(backup: &'a dyn BackupBytes) -> io::Result<Option<Self>> {
+        let Some(end) = backup.size()?.checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
+        let trailer = read_array::<TRAILER_BYTES>(&mut OffsetReader { backup, offset: end })?;
+        let Some(bytes) = trailer.first_chunk().filter(|_| trailer.ends_with(MAGIC)) else { return Ok(None) };
+        let bytes = u64::from_le_bytes(*bytes);
+        Ok(Some(Self { backup, offset: end.checked_sub(bytes).ok_or_else(mismatch)?, bytes, trailer }))
     }
 
     pub(super) fn read(&self) -> impl BufRead + '_ {
-        BufReader::with_capacity(64 * 1024, OffsetReader { file: &self.file, offset: self.offset })
+        BufReader::with_capacity(64 * 1024, OffsetReader { backup: self.backup, offset: self.offset })
             .take(self.bytes)
     }
 }
 
+fn mismatch() -> io::Error {
+    io::Error::other("the checksum of its queues does not match")
+}
+
 /// Reads without moving the file's position, which the reader of the snapshot uses.
 struct OffsetReader<'a> {
-    file: &'a File,
+    backup: &'a dyn BackupBytes,
     offset: u64,
 }
 
 impl Read for OffsetReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read_at(buffer, self.offset)?;
+        let count = self.backup.read_at(buffer, self.offset)?;
         self.offset += count as u64;
         Ok(count)
     }

@@ -13,10 +13,10 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::entries::nodes::FOUNDER_NODE_ID;
 use crate::entries::raft::LogId;
-use crate::interface::disk_space::StatvfsProbe;
+use crate::interface::disk_space::{DiskProbe as _, DiskReserve, StatvfsProbe};
 use crate::interface::error::ClusterStartError;
 use crate::interface::replica::{RestoreError, SnapshotView};
-use crate::recovery::attachment::Attachment;
+use crate::recovery::attachment::{self, Attachment, BackupBytes};
 use crate::recovery::recover::{Copied, Recovered, unsafe_new_cluster};
 use crate::storage::disk::DiskGuard;
 use crate::storage::files::{io_error, sync_parent};
@@ -48,18 +48,34 @@ pub enum BackupError {
     /// The target directory is not empty.
     #[error("{} must be empty or not exist: a backup is restored into a new cluster", .0.display())]
     NotEmpty(PathBuf),
+    /// The disk has no room for the restored data.
+    #[error("the backup does not fit on the disk: {reason}")]
+    NoRoom {
+        /// The sizes, or the write that has failed.
+        reason: String,
+    },
     /// The directory could not be made.
     #[error(transparent)]
     Start(#[from] ClusterStartError),
 }
 
-/// An open, unencrypted backup.
-#[derive(Debug, Clone, Copy)]
+/// The plaintext of an open backup.
+#[derive(Clone, Copy)]
 pub struct BackupSource<'a> {
-    /// The content. The plaintext of an encrypted backup is in a file without a name.
+    /// A file that starts with the backup's snapshot. For an encrypted backup, it has no name and no attachment.
     pub file: &'a fs::File,
+    /// The whole backup.
+    pub whole: &'a dyn BackupBytes,
     /// The name to use in errors.
     pub path: &'a Path,
+}
+
+impl<'a> BackupSource<'a> {
+    /// A backup that is not encrypted.
+    #[must_use]
+    pub fn plain(file: &'a fs::File, path: &'a Path) -> Self {
+        Self { file, whole: file, path }
+    }
 }
 
 /// The metadata of a backup.
@@ -81,11 +97,11 @@ pub fn verify(
     source: BackupSource<'_>,
     content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<(), RestoreError>,
 ) -> Result<BackupFacts, BackupError> {
-    let BackupSource { file, path } = source;
+    let BackupSource { whole, path, .. } = source;
     let (verified, attachment) = open(source)?;
     read(path, (&verified, attachment.as_ref()), content)?;
     let log_index = verified.header.last_log_id.map_or(0, |id| LogId::from(id).index);
-    let bytes = file.metadata().map_err(io_error("read", path))?.len();
+    let bytes = whole.size().map_err(io_error("read", path))?;
     Ok(BackupFacts { cluster_id: verified.header.cluster_id, log_index, bytes })
 }
 
@@ -155,11 +171,30 @@ pub fn restore(
             .map_err(io_error("put in place", &unfinished))?;
         Ok(recovered)
     });
-    if made.is_err() {
+    made.map_err(|error| {
+        let error = blame_full_disk(error, &unfinished, backup);
         // Removes the partial result, so that a full disk is no fuller than before.
         let _next_attempt_does_it = remove(&unfinished);
+        error
+    })
+}
+
+/// Not every step reports a lack of space as such, so this also looks at the disk that `unfinished` is on.
+fn blame_full_disk(error: BackupError, unfinished: &Path, backup: BackupSource<'_>) -> BackupError {
+    let is_full = || {
+        let space = StatvfsProbe.measure(unfinished)?;
+        let reserve_bytes = DiskReserve::new(space.total_bytes, None, None, 0).catalog_bytes;
+        io::Result::Ok(space.free_bytes < reserve_bytes + attachment::snapshot_bytes(backup.whole)?)
+    };
+    match error {
+        BackupError::Start(ClusterStartError::Io { source, .. })
+            if source.kind() == io::ErrorKind::StorageFull =>
+        {
+            BackupError::NoRoom { reason: source.to_string() }
+        }
+        error if is_full().unwrap_or(false) => BackupError::NoRoom { reason: error.to_string() },
+        error => error,
     }
-    made
 }
 
 fn remove(path: &Path) -> Result<(), ClusterStartError> {
@@ -189,12 +224,11 @@ fn put_in_place(new: &Path, storage: &Path, aside: Option<&Path>) -> io::Result<
 }
 
 fn open(
-    BackupSource { mut file, path }: BackupSource<'_>,
-) -> Result<(Verified, Option<Attachment>), BackupError> {
+    BackupSource { mut file, whole, path }: BackupSource<'_>,
+) -> Result<(Verified, Option<Attachment<'_>>), BackupError> {
     let mut open = || -> Result<_, FormatError> {
-        let attachment = Attachment::find(file.try_clone()?)?;
-        let snapshot_bytes =
-            attachment.as_ref().map_or(file.metadata()?.len(), |attachment| attachment.offset);
+        let attachment = Attachment::find(whole)?;
+        let snapshot_bytes = attachment::snapshot_bytes(whole)?;
         file.rewind()?;
         Ok((Verified::within(file.try_clone()?, snapshot_bytes)?, attachment))
     };
@@ -203,7 +237,7 @@ fn open(
 
 fn read<T>(
     path: &Path,
-    (verified, attachment): (&Verified, Option<&Attachment>),
+    (verified, attachment): (&Verified, Option<&Attachment<'_>>),
     content: impl FnOnce(&mut dyn Read, Option<&mut dyn BufRead>) -> Result<T, RestoreError>,
 ) -> Result<T, BackupError> {
     let mut body = verified.body().map_err(io_error("read", path))?;

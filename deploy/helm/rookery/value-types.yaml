@@ -83,7 +83,7 @@ backup:
   keySecret: string
   resources: *resources
   files: {enabled: boolean, image: string}
-restore: {enabled: boolean, file: string}
+restore: {enabled: boolean, file: string, queues: boolean}
 podDisruptionBudget: {enabled: boolean}
 networkPolicy:
   enabled: boolean

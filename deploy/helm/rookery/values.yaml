@@ -222,6 +222,8 @@ restore:
   enabled: false
   # A file in the backup volume. Empty = the newest scheduled backup.
   file: ""
+  # Restore the queued messages. Set this to false if they do not fit into the volume; sessions are kept.
+  queues: true
 
 podDisruptionBudget:
   enabled: true

@@ -1582,6 +1582,36 @@ impl ::prost::Name for BackupChunk {
         "type.googleapis.com/rookery.admin.v1.BackupChunk".into()
     }
 }
+/// Describes a stored backup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordBackupRequest {
+    /// The queues were requested, but could not be saved.
+    #[prost(bool, tag = "1")]
+    pub is_incomplete: bool,
+}
+impl ::prost::Name for RecordBackupRequest {
+    const NAME: &'static str = "RecordBackupRequest";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RecordBackupRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RecordBackupRequest".into()
+    }
+}
+/// Has no fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordBackupResponse {}
+impl ::prost::Name for RecordBackupResponse {
+    const NAME: &'static str = "RecordBackupResponse";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.RecordBackupResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.RecordBackupResponse".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "clients")]
 pub mod backup_service_client {
@@ -1703,6 +1733,32 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.BackupService", "Create"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Records that a scheduled backup was verified and stored just now. The status and the metrics report its age. Has
+        /// no effect before data format 12.
+        pub async fn record(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.BackupService/Record",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.BackupService", "Record"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 pub mod backup_service_server {
@@ -1713,6 +1769,13 @@ pub mod backup_service_server {
     use tonic::codegen::{Service, http};
     use tonic::{Request, Response, Status};
     use crate::server::{HttpAnswer, MessageLimits, ServiceCall, unknown_method};
+    #[inline(never)]
+    fn record_codec() -> crate::server::UnaryCodec<
+        super::RecordBackupRequest,
+        super::RecordBackupResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Creates backups. Requires the ADMIN role, because a backup contains password hashes, token hashes and stored
     /// messages.
     pub trait BackupService: Send + Sync + 'static {
@@ -1727,6 +1790,14 @@ pub mod backup_service_server {
             &self,
             request: Request<super::CreateBackupRequest>,
         ) -> impl Future<Output = Result<Response<Self::CreateStream>, Status>> + Send;
+        /// Records that a scheduled backup was verified and stored just now. The status and the metrics report its age. Has
+        /// no effect before data format 12.
+        fn record(
+            &self,
+            request: Request<super::RecordBackupRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::RecordBackupResponse>, Status>,
+        > + Send;
     }
     pub struct BackupServiceServer<T> {
         service: Arc<T>,
@@ -1779,6 +1850,12 @@ pub mod backup_service_server {
                     call.server_streaming(|it, request| async move {
                         it.create(request).await
                     })
+                }
+                "/rookery.admin.v1.BackupService/Record" => {
+                    call.unary(
+                        record_codec(),
+                        |it, request| async move { it.record(request).await },
+                    )
                 }
                 _ => unknown_method(),
             }
@@ -2112,6 +2189,9 @@ pub struct Fleet {
     /// Users and services, which `devices` omits.
     #[prost(message, optional, tag = "250")]
     pub applications: ::core::option::Option<Presence>,
+    /// Absent if no backup was made with `rookery backup create --directory`.
+    #[prost(message, optional, tag = "470")]
+    pub last_backup: ::core::option::Option<ScheduledBackup>,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -2121,6 +2201,29 @@ impl ::prost::Name for Fleet {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.admin.v1.Fleet".into()
+    }
+}
+/// A backup that was made with `rookery backup create --directory`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduledBackup {
+    /// When the file was complete.
+    #[prost(message, optional, tag = "1")]
+    pub finished_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The time since then, by the cluster's clock.
+    #[prost(uint64, tag = "2")]
+    pub age_seconds: u64,
+    /// The queues were requested, but could not be saved.
+    #[prost(bool, tag = "3")]
+    pub incomplete: bool,
+}
+impl ::prost::Name for ScheduledBackup {
+    const NAME: &'static str = "ScheduledBackup";
+    const PACKAGE: &'static str = "rookery.admin.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.admin.v1.ScheduledBackup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.admin.v1.ScheduledBackup".into()
     }
 }
 /// The counts for one type of entity.

@@ -2685,6 +2685,9 @@ pub struct BackupPiece {
     pub records: ::prost::alloc::vec::Vec<TreeRecord>,
     #[prost(bool, tag = "4")]
     pub is_last: bool,
+    /// In a backup file, the cluster time at which the backup began, in nanoseconds since 1970. 0 before release 0.12.0.
+    #[prost(fixed64, tag = "470")]
+    pub backup_began_at: u64,
 }
 impl ::prost::Name for BackupPiece {
     const NAME: &'static str = "BackupPiece";

@@ -3680,6 +3680,25 @@ impl ::prost::Name for Pause {
         "type.googleapis.com/rookery.storage.v1.Pause".into()
     }
 }
+/// The newest scheduled backup.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastBackup {
+    #[prost(fixed64, tag = "1")]
+    pub at: u64,
+    /// The queues were requested, but could not be saved.
+    #[prost(bool, tag = "2")]
+    pub is_incomplete: bool,
+}
+impl ::prost::Name for LastBackup {
+    const NAME: &'static str = "LastBackup";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.LastBackup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.LastBackup".into()
+    }
+}
 /// The half-open range `start..end`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NumberRange {
@@ -4165,7 +4184,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 220, 241, 260, 270, 433, 380"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 470, 220, 241, 260, 270, 433, 380"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -4255,6 +4274,9 @@ pub mod command {
         /// Ignored unless the last pause ends where this period does. From format 5 on.
         #[prost(message, tag = "171")]
         RemovePause(super::Pause),
+        /// From format 12 on.
+        #[prost(message, tag = "470")]
+        RecordBackup(super::LastBackup),
         /// From format 7 on.
         #[prost(message, tag = "220")]
         ChangeSilence(super::SilenceChange),
@@ -6531,7 +6553,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 400, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 180, 211, 212, 213, 221, 380"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 400, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 470, 180, 211, 212, 213, 221, 380"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6669,6 +6691,9 @@ pub mod snapshot_item {
         /// From format 5 on.
         #[prost(message, tag = "170")]
         Pause(super::Pause),
+        /// From format 12 on.
+        #[prost(message, tag = "470")]
+        LastBackup(super::LastBackup),
         /// From format 5 on.
         #[prost(message, tag = "180")]
         ExpiryCap(super::ExpiryCap),

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Command;
+use rookery_engine::domain::last_backup::LastBackup;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::admin::v1::{self as pb, backup_service_server::BackupService};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
@@ -13,6 +17,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, Call, accept};
+use crate::api::error::ApiError;
 use crate::api::operators::Operators;
 
 /// Maximum size of one streamed chunk.
@@ -47,6 +52,19 @@ impl BackupService for BackupApi {
             Ok(started) => started?,
             Err(_elapsed) => Box::pin(stream::once(starting).try_flatten()),
         }))
+    }
+
+    async fn record(
+        &self,
+        request: Request<pb::RecordBackupRequest>,
+    ) -> Result<Response<pb::RecordBackupResponse>, Status> {
+        let (_, pb::RecordBackupRequest { is_incomplete }) = accept(request)?;
+        let catalog = &self.backend.catalog;
+        if catalog.supports(Feature::BACKUP_RECORDS) {
+            let backup = LastBackup { at: clock::now(), is_incomplete };
+            catalog.propose(Command::RecordBackup(backup)).await.map_err(ApiError::from)?;
+        }
+        Ok(Response::new(pb::RecordBackupResponse {}))
     }
 }
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{Stream, StreamExt as _, stream};
+use rookery_engine::clock;
+use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::store::{ClusterMember, MemberRole};
 use rookery_proto::rookery::admin::v1::{self as pb, cluster_service_server::ClusterService};
 use rookery_proto::rookery::node::v1::{Details, answer, question};
@@ -194,6 +196,11 @@ impl ClusterService for ClusterApi {
             applications: presence(applications.0 as usize, applications.1 as usize),
             brokers: presence(total.2, online.2),
             silent_devices: silent as u64,
+            last_backup: self.backend.catalog.read(Catalog::last_backup).map(|backup| pb::ScheduledBackup {
+                finished_at: Some(timestamp(backup.at)),
+                age_seconds: backup.age_s(clock::now()),
+                incomplete: backup.is_incomplete,
+            }),
             stale_since: stale_since.map(timestamp),
         }))
     }

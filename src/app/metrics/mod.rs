@@ -1,7 +1,8 @@
 //! The Prometheus metrics and health checks that the operations listener serves.
 //! [`name_samples`] maps IDs to names, [`login_samples`] covers single sign-on, and [`rollout_samples`] rollouts.
-//! [`certificate_samples`] covers the expiry of device certificates.
+//! [`certificate_samples`] covers the expiry of device certificates, and [`backup_samples`] the last backup.
 
+mod backup_samples;
 mod certificate_samples;
 pub mod fleet_samples;
 pub mod health;

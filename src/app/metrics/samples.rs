@@ -17,8 +17,8 @@ use rookery_engine::store::NodeStatus;
 use rookery_engine::verify::password::PasswordVerifier;
 
 use super::{
-    fleet_samples, health, identity_samples, login_samples, output_samples, problem_samples, queue_samples,
-    shared_subscription_samples, usage_samples,
+    backup_samples, fleet_samples, health, identity_samples, login_samples, output_samples, problem_samples,
+    queue_samples, shared_subscription_samples, usage_samples,
 };
 use crate::app::monitor::serving;
 use crate::app::parts::ListenerParts;
@@ -88,6 +88,7 @@ pub fn operations(
         drops,
         of_spaces,
         login_samples::source(parts),
+        backup_samples::source(parts),
         usage_samples::resources(parts),
         usage_samples::memory_parts(parts),
         problem_samples::source(Arc::clone(parts.monitor)),

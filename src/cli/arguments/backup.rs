@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand};
 
+use crate::period;
+
 /// Back up and restore a cluster
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
@@ -20,6 +22,7 @@ everything else, and the exit code is 4.")]
     /// Restore a backup into the data directory of a new cluster's first node
     #[command(after_help = "\
 Restored files belong to the directory's owner, even if you run this command as root.
+The disk needs room for the restored data beside any existing data. If it has none, nothing is changed.
 Start a node with this directory, then the other nodes with empty directories and --join.
 The cluster gets a new ID. Tokens, passwords and client certificates come from the backup.
 Unless you provide a server certificate, the node generates one, and clients must trust its CA.")]
@@ -32,7 +35,8 @@ pub struct CreateArguments {
     /// File to write; must not exist
     #[arg(required_unless_present = "directory")]
     pub file: Option<PathBuf>,
-    /// Write `rookery-YYYYMMDDThhmmssZ.backup` in this directory; useful for scheduled backups
+    /// Write `rookery-YYYYMMDDThhmmssZ.backup` in this directory, for scheduled backups. `status` shows the age of the
+    /// last one
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub directory: Option<PathBuf>,
     /// Keep only the newest N timestamped backups of this cluster and of those that it was restored from
@@ -42,6 +46,9 @@ pub struct CreateArguments {
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
           default_value = "true", default_missing_value = "true")]
     pub queues: bool,
+    /// Give up the queues after this time, such as 5h, and save everything else; for a job that has a deadline
+    #[arg(long, value_name = "TIME", value_parser = period::deadline)]
+    pub queues_timeout: Option<u32>,
     /// Encryption.
     #[command(flatten)]
     pub key: KeyArguments,

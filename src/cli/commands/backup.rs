@@ -1,12 +1,14 @@
 //! `rookery backup`: downloads and verifies backups, and restores one into a node's data directory.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, BufReader, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
+use rookery_engine::domain::amount::{rounded_bytes, time_text};
 use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
@@ -16,9 +18,10 @@ use rookery_engine::store::backup::{
 use rookery_engine::store::{FileOwner, Formats, PacedWriter, Recovered, STORAGE_DIRECTORY};
 use rookery_proto::rookery::admin::v1::Usage;
 use serde_json::json;
+use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::backup_room::{BackupRoom, admit_copy, is_on_node_disk};
+use super::backup_room::{BackupRoom, admit_copy, admit_decryption, is_on_node_disk};
 use super::usage::USAGE;
 use super::{CommandContext, series};
 use crate::arguments::backup::{CreateArguments, KeyArguments, RestoreArguments, VerifyArguments};
@@ -29,7 +32,7 @@ use crate::new_file::{NewFile, PRIVATE_MODE, can_read_back};
 use crate::output::progress::ProgressLine;
 use crate::output::value::Value;
 use crate::output::{grouped, note, print_object};
-use crate::sealed::{self, SealedReader};
+use crate::sealed::{self, SealedBackup, SealedReader};
 
 /// A shorter secret can be guessed.
 const SECRET_BYTES_MIN: usize = 32;
@@ -40,6 +43,9 @@ const BACKUP: &str = "rookery.admin.v1.BackupService";
 
 /// The exit code if a backup was written without the queues that it should have. Repeating it at once will not help.
 const WITHOUT_QUEUES: u8 = 4;
+
+/// A backup works without a quorum, but its record does not.
+const RECORD_WAIT: Duration = Duration::from_secs(10);
 
 /// The content of `--key-file`.
 type KeySecret = Zeroizing<Vec<u8>>;
@@ -58,7 +64,18 @@ impl CommandContext {
             return Err(CliError::Argument { flag: "FILE", rule, value: file.display().to_string() });
         }
         let mut has_begun = false;
-        let omission = match self.create_backup_file(file, arguments.queues, secret, &mut has_begun).await {
+        let creating = self.create_backup_file(file, arguments.queues, secret, &mut has_begun);
+        let created = match arguments.queues_timeout.filter(|_| arguments.queues) {
+            Some(seconds) => {
+                timeout(Duration::from_secs(seconds.into()), creating).await.unwrap_or_else(|_| {
+                    has_begun = true;
+                    let limit = time_text(seconds);
+                    Err(CliError::NotDone(format!("they took longer than --queues-timeout {limit}")))
+                })
+            }
+            None => creating.await,
+        };
+        let omission = match created {
             Ok(()) => None,
             // The catalog is worth more than the queues, so it is saved whatever has stopped them.
             Err(reason) if arguments.queues && has_begun && !file.exists() => {
@@ -69,6 +86,7 @@ impl CommandContext {
         };
         if let Some(directory) = directory {
             note(&format!("the backup is {}", file.display()));
+            self.record_backup(omission.is_some()).await;
             if let Some(keep) = *keep {
                 series::remove_oldest((directory, file), keep.into(), omission.is_some(), |it| {
                     origin(it, secret)
@@ -81,6 +99,20 @@ impl CommandContext {
              hint: to omit them on purpose, pass --queues=false"
         ));
         Ok(ExitCode::from(WITHOUT_QUEUES))
+    }
+
+    /// Tells the cluster about a scheduled backup. The file is good even if that fails.
+    async fn record_backup(&mut self, is_incomplete: bool) {
+        let recording = self.client.call(BACKUP, "Record", json!({ "is_incomplete": is_incomplete }));
+        let reason = match timeout(RECORD_WAIT, recording).await {
+            // The previous release keeps no record.
+            Ok(Ok(_) | Err(CliError::Refused { code: tonic::Code::Unimplemented, .. })) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_elapsed) => "the cluster has not answered in time".to_owned(),
+        };
+        note(&format!(
+            "warning: the backup is stored, but `status` and the metrics may not show it: {reason}"
+        ));
     }
 
     /// Downloads a backup, which gets its name once it is verified. Sets `has_begun` from the point on at which the
@@ -127,7 +159,7 @@ impl CommandContext {
         if bytes >= MIB {
             progress.set(&format!("verifying {} MiB", grouped(bytes / MIB)));
         }
-        let content = backup::verify_as_stream(BackupSource { file: plaintext, path: file }, self.formats);
+        let content = backup::verify_as_stream(BackupSource::plain(plaintext, file), self.formats);
         let content = content.map_err(|error| CliError::NotDone(error.to_string()))?;
         if with_queues && content.queues.is_none() {
             return Err(CliError::NotDone("the backup lacks the queues".to_owned()));
@@ -156,11 +188,10 @@ pub fn verify(
     client: &ClientArguments,
 ) -> Result<(), CliError> {
     let VerifyArguments { file, key } = arguments;
-    if key.key_file.is_some() && is_on_node_disk(parent_of(file), client) {
-        admit_copy(&File::open(file).map_err(CliError::reading(file))?)?;
-    }
-    let plaintext = open_plaintext(file, secret(key)?.as_ref(), parent_of(file))?;
-    let content = backup::verify(BackupSource { file: &plaintext, path: file }, formats);
+    let is_guarded = is_on_node_disk(parent_of(file), client);
+    let admit = |scratch: &File, bytes| if is_guarded { admit_copy(scratch, bytes) } else { Ok(()) };
+    let opened = OpenBackup::new(file, secret(key)?.as_ref(), parent_of(file), admit)?;
+    let content = backup::verify(opened.source(file), formats);
     print(client.format, &content.map_err(|error| CliError::NotDone(error.to_string()))?)
 }
 
@@ -210,20 +241,23 @@ fn restore_into(
     if newest.is_some() {
         note(&format!("the newest backup is {}", file.display()));
     }
-    let plaintext = open_plaintext(file, secret.as_ref(), to)?;
-    let source = BackupSource { file: &plaintext, path: file };
+    let admit = |scratch: &File, bytes| {
+        admit_decryption(scratch, bytes).map_err(|reason| no_room(&BackupError::NoRoom { reason }, arguments))
+    };
+    let opened = OpenBackup::new(file, secret.as_ref(), to, admit)?;
     let options = RestoreOptions {
         aside,
         pauses_outputs: arguments.pause_outputs,
         discards_messages: !arguments.queues,
     };
-    let (restored, content) = backup::restore(source, to, options, formats).map_err(|error| {
-        let way_out = match &error {
-            BackupError::NotEmpty(_) => "; use --replace to move the existing data aside",
-            _ => "",
-        };
-        CliError::NotDone(format!("{error}{way_out}"))
-    })?;
+    let (restored, content) =
+        backup::restore(opened.source(file), to, options, formats).map_err(|error| match error {
+            BackupError::NotEmpty(_) => {
+                CliError::NotDone(format!("{error}; use --replace to move the existing data aside"))
+            }
+            BackupError::NoRoom { .. } => no_room(&error, arguments),
+            _ => CliError::NotDone(error.to_string()),
+        })?;
     let (registries, devices, brokers) = content.counts;
     note(&format!("restored registries: {registries}, devices: {devices}, brokers: {brokers}"));
     if !content.has_queues {
@@ -232,7 +266,30 @@ fn restore_into(
     if arguments.pause_outputs {
         note_paused_outputs(&content);
     }
+    if content.has_queues && content.missing_bytes > 0 {
+        note(&format!(
+            "warning: free at least {} more on this disk before you start the node, or it may reject new messages \
+             and drop the oldest queued ones",
+            rounded_bytes(content.missing_bytes)
+        ));
+    }
     Ok(restored)
+}
+
+/// Adds the ways out to the error of a restore that does not fit.
+fn no_room(error: &BackupError, arguments: &RestoreArguments) -> CliError {
+    let mut text =
+        format!("{error}; nothing was changed. Do one of these:\n  free some space, or enlarge the disk");
+    let storage = arguments.to.join(STORAGE_DIRECTORY);
+    if storage.exists() {
+        text += &format!("\n  move the existing data in {} to another disk, or delete it", storage.display());
+    }
+    text += "\n  restore to another disk or machine, with --to";
+    if arguments.queues {
+        text +=
+            "\n  discard the queued messages, with --queues=false (in the Helm chart: restore.queues=false)";
+    }
+    CliError::NotDone(text)
 }
 
 fn note_paused_outputs(content: &RestoredContent) {
@@ -306,31 +363,49 @@ fn copy_or_seal(mut plaintext: &File, secret: Option<&KeySecret>, target: &File)
     }
 }
 
-/// Opens a backup. An encrypted backup is decrypted to a [`scratch_file`].
-fn open_plaintext(file: &Path, secret: Option<&KeySecret>, directory: &Path) -> Result<File, CliError> {
-    let mut input = File::open(file).map_err(CliError::reading(file))?;
-    let is_sealed = is_sealed(&mut input).map_err(CliError::reading(file))?;
-    let refused = |rule: &str| CliError::Argument {
-        flag: "--key-file",
-        rule: rule.to_owned(),
-        value: file.display().to_string(),
-    };
-    match (is_sealed, secret) {
-        (false, None) => Ok(input),
-        (false, Some(_)) => Err(refused("must be omitted for a backup that is not encrypted")),
-        (true, None) => Err(refused("must be given for a backup that is encrypted")),
-        (true, Some(secret)) => {
-            let mut refusal = None;
-            for secret in spellings(secret) {
-                input.seek(SeekFrom::Start(sealed::MAGIC.len() as u64)).map_err(CliError::reading(file))?;
-                let plain = scratch_file(directory)?;
-                match sealed::unseal(&secret, &mut BufReader::new(&input), &mut PacedWriter::new(&plain)) {
-                    Ok(()) => return Ok(plain),
-                    Err(error) => refusal = refusal.or(Some(error)),
-                }
-            }
-            let reason = refusal.map(|error| error.to_string()).unwrap_or_default();
-            Err(CliError::NotDone(format!("{} {reason}", file.display())))
+/// A backup that is open for reading.
+struct OpenBackup {
+    /// The backup itself or, if it is encrypted, a [`scratch_file`] with its snapshot.
+    file: File,
+    /// Decrypts the queues as they are read, because a copy could take as much disk space as the restored data.
+    sealed: Option<SealedBackup>,
+}
+
+impl OpenBackup {
+    /// `admit` gets the size of the plaintext before it is written to `directory`.
+    fn new(
+        path: &Path,
+        secret: Option<&KeySecret>,
+        directory: &Path,
+        admit: impl Fn(&File, u64) -> Result<(), CliError>,
+    ) -> Result<Self, CliError> {
+        let mut input = File::open(path).map_err(CliError::reading(path))?;
+        let is_sealed = is_sealed(&mut input).map_err(CliError::reading(path))?;
+        let refused = |rule: &str| CliError::Argument {
+            flag: "--key-file",
+            rule: rule.to_owned(),
+            value: path.display().to_string(),
+        };
+        let [secret, other] = match (is_sealed, secret) {
+            (false, None) => return Ok(Self { file: input, sealed: None }),
+            (false, Some(_)) => return Err(refused("must be omitted for a backup that is not encrypted")),
+            (true, None) => return Err(refused("must be given for a backup that is encrypted")),
+            (true, Some(secret)) => spellings(secret),
+        };
+        let unreadable = |error: io::Error| CliError::NotDone(format!("{} {error}", path.display()));
+        let open = |secret: &[u8]| SealedBackup::open(secret, input.try_clone()?);
+        let sealed = open(&secret).or_else(|_| open(&other)).map_err(unreadable)?;
+        let snapshot_bytes = backup::snapshot_bytes(&sealed).map_err(unreadable)?;
+        let file = scratch_file(directory)?;
+        admit(&file, snapshot_bytes)?;
+        sealed.copy_start(snapshot_bytes, &mut PacedWriter::new(&file)).map_err(unreadable)?;
+        Ok(Self { file, sealed: Some(sealed) })
+    }
+
+    fn source<'a>(&'a self, path: &'a Path) -> BackupSource<'a> {
+        match &self.sealed {
+            Some(whole) => BackupSource { file: &self.file, whole, path },
+            None => BackupSource::plain(&self.file, path),
         }
     }
 }

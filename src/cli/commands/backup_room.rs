@@ -47,9 +47,20 @@ pub(super) fn is_on_node_disk(directory: &Path, arguments: &ClientArguments) -> 
     devices.any(|node| Some(node) == device(directory))
 }
 
-/// Fails if a temporary copy of `file` would nearly fill the disk that it is on.
-pub(super) fn admit_copy(file: &File) -> Result<(), CliError> {
-    let bytes = file.metadata().map_or(0, |found| found.len());
+/// Fails if the decrypted catalog of a backup, with this size, does not fit into `file`.
+pub(super) fn admit_decryption(file: &File, bytes: u64) -> Result<(), String> {
+    match Space::of(file).filter(|space| space.free_bytes < bytes) {
+        Some(Space { free_bytes, .. }) => Err(format!(
+            "decrypting it needs {}, and {} are free",
+            rounded_bytes(bytes),
+            rounded_bytes(free_bytes)
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails if writing this much to `file` would nearly fill its disk.
+pub(super) fn admit_copy(file: &File, bytes: u64) -> Result<(), CliError> {
     match Space::of(file) {
         Some(space) if space.free_bytes < space.floor_bytes() + bytes => Err(CliError::NotDone(format!(
             "decrypting the backup needs {} on this node's disk, which would nearly fill it: use another disk",
@@ -125,10 +136,10 @@ mod tests {
         assert!(
             is_on_node_disk(directory.path(), &arguments) && !is_on_node_disk(Path::new("/proc"), &arguments)
         );
-        let sparse = tempfile::tempfile().unwrap();
-        assert!(admit_copy(&sparse).is_ok());
-        sparse.set_len(Space::of(&sparse).unwrap().free_bytes).unwrap();
-        assert!(admit_copy(&sparse).is_err());
+        let file = tempfile::tempfile().unwrap();
+        let free_bytes = Space::of(&file).unwrap().free_bytes;
+        assert!(admit_copy(&file, 0).is_ok() && admit_copy(&file, free_bytes).is_err());
+        assert!(admit_decryption(&file, 0).is_ok() && admit_decryption(&file, 2 * free_bytes).is_err());
     }
 
     #[test]

@@ -8,7 +8,8 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::backup::BackupOrigin;
 
 use crate::error::{CliError, using};
-use crate::output::note;
+use crate::output::value::Value;
+use crate::output::{note, table};
 
 const PREFIX: &str = "rookery-";
 const SUFFIX: &str = ".backup";
@@ -17,7 +18,23 @@ const SECONDS: usize = 19;
 
 /// The file for a backup that is made now.
 pub fn next_file(directory: &Path, now: Timestamp) -> PathBuf {
-    directory.join(format!("{PREFIX}{}{SUFFIX}", stamp(now)))
+    directory.join(file_name(now))
+}
+
+fn file_name(time: Timestamp) -> String {
+    format!("{PREFIX}{}{SUFFIX}", stamp(time))
+}
+
+/// Describes a `ScheduledBackup` for `status`.
+pub fn describe_last(backup: &Value) -> String {
+    let age = match backup.number("age_seconds").unwrap_or(0) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    };
+    let lack = if backup.get("incomplete") == Some(&Value::Bool(true)) { ", without its queues" } else { "" };
+    format!("{age} ago, at {} UTC{lack}", table::seconds(backup.text("finished_at")))
 }
 
 /// Formats a timestamp for a file name: `20261126T230405Z`.
@@ -30,7 +47,7 @@ pub fn stamp(now: Timestamp) -> String {
 /// The newest backup of a directory. Files whose `origin` cannot be read are left to the restore, which rejects them.
 ///
 /// # Errors
-/// [`CliError`] if there is none, or if the directory has backups of several clusters.
+/// [`CliError`] if there is none, or if the directory has backups of several clusters that may be in use.
 pub fn newest(
     directory: &Path,
     origin: impl Fn(&Path) -> io::Result<BackupOrigin>,
@@ -40,14 +57,21 @@ pub fn newest(
     let name = names.pop().ok_or_else(none)?;
     let newest = directory.join(&name);
     let Ok(own) = origin(&newest) else { return Ok(newest) };
-    let others = names.into_iter().filter_map(|name| {
-        origin(&directory.join(&name))
-            .ok()
-            .filter(|it| !own.covers(it))
-            .map(|it| (it.taken_at.cluster_id, name))
-    });
-    let mut clusters: BTreeMap<_, _> = others.collect();
+    let found = names.into_iter().filter_map(|name| Some((origin(&directory.join(&name)).ok()?, name)));
+    let (earlier, others): (Vec<_>, Vec<_>) = found.partition(|(it, _)| own.covers(it));
+    let first = earlier.iter().find(|(it, _)| it.taken_at.cluster_id == own.taken_at.cluster_id);
+    // During a drill, production makes backups after the restore, and between any two backups of the copy.
+    let founded =
+        own.founded_at_s.map(|seconds| file_name(Timestamp::default().plus_seconds(seconds.into())));
+    let stopped_by = first.map(|(_, name)| name).or(founded.as_ref()).unwrap_or(&name).clone();
+    let (abandoned, others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|(it, name)| own.has_left(it) && *name <= stopped_by);
+    let mut clusters: BTreeMap<_, _> =
+        others.into_iter().map(|(it, name)| (it.taken_at.cluster_id, name)).collect();
     if clusters.is_empty() {
+        if let Some((_, name)) = abandoned.last() {
+            note(&format!("note: {name} is ignored, because an earlier restore has gone back to before it"));
+        }
         return Ok(newest);
     }
     clusters.insert(own.taken_at.cluster_id, name);
@@ -86,13 +110,23 @@ pub fn remove_oldest(
     let warn = |path: &Path, reason: &str| {
         note(&format!("warning: {} was kept despite --keep {keep}: {reason}", path.display()));
     };
-    let mut series = Vec::new();
+    let (mut series, mut others) = (Vec::new(), BTreeMap::new());
     for path in backups(directory)?.iter().map(|name| directory.join(name)) {
         match origin(&path) {
             Ok(found) if own.covers(&found) => series.push((path, found.has_queues)),
-            Ok(_other_cluster) => {}
+            Ok(found) => drop(others.insert(found.taken_at.cluster_id.clone(), (path, own.has_left(&found)))),
             Err(error) => warn(&path, &format!("its cluster is unknown: {error}")),
         }
+    }
+    for (id, (path, is_left)) in &others {
+        let reason = if *is_left {
+            format!(
+                "it is from cluster {id}, which a restore has left behind; move it away unless that cluster runs"
+            )
+        } else {
+            format!("it is from another cluster, {id}, so a restore from this directory must name the file")
+        };
+        warn(path, &reason);
     }
     let spared = series.iter().rposition(|(_, has_queues)| *has_queues).filter(|_| spares_queues);
     for (index, (path, _)) in series[..series.len().saturating_sub(keep)].iter().enumerate() {
@@ -126,13 +160,14 @@ mod tests {
     use super::*;
 
     /// Each file is one letter for its cluster and one digit for its log index, followed by `q` if it has queues.
-    /// Cluster `b` was restored from `a2`.
+    /// Clusters `b`, `d` and `e` were restored from `a2`: `b` by an earlier release, the others in second 2.
     fn origin(path: &Path) -> io::Result<BackupOrigin> {
         let text = fs::read_to_string(path)?;
         let point = |id: &str, log_index| HistoryPoint { cluster_id: id.to_owned(), log_index };
         let taken_at = point(&text[..1], text[1..2].parse().map_err(io::Error::other)?);
-        let predecessors = text.starts_with('b').then(|| point("a", 2)).into_iter().collect();
-        Ok(BackupOrigin { taken_at, predecessors, has_queues: text.ends_with('q') })
+        let predecessors = text.starts_with(['b', 'd', 'e']).then(|| point("a", 2)).into_iter().collect();
+        let founded_at_s = text.starts_with(['d', 'e']).then_some(2);
+        Ok(BackupOrigin { taken_at, predecessors, founded_at_s, has_queues: text.ends_with('q') })
     }
 
     /// Writes files in the order of their names, and returns their paths.
@@ -184,7 +219,14 @@ mod tests {
                 "a: rookery-19700101T000003Z.backup\n  cluster c: rookery-19700101T000002Z.backup"
             )
         );
-        assert!(found("a2 a3 b3").is_err());
+        // One restore of an older backup made every later restore from the directory fail.
+        for files in ["a2 a3 b3", "a2 a3 d3", "a2 a3 a4 d3 d4", "a2 b3 d3"] {
+            assert_eq!(found(files).as_deref(), Ok(&files[files.len() - 2..]));
+        }
+        // Both clusters may be in use.
+        for files in ["a1 a2 a3 d3", "a2 b3 a3 b4", "a2 d3 a3", "a2 d3 e3 d4", "c1 d3 d4"] {
+            assert!(found(files).is_err(), "{files}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use serde_json::{Number, json};
 use super::health::{self, nodes};
 use super::output::OutputFindings;
 use super::warnings::{WarningReport, headline, strict_verdict};
-use super::{CLUSTER, CommandContext};
+use super::{CLUSTER, CommandContext, series};
 use crate::arguments::Format;
 use crate::arguments::presence::StatusArguments;
 use crate::error::CliError;
@@ -261,6 +261,9 @@ impl Summary<'_> {
         if let Some(queues) = health::queues(self.status) {
             say("queues", &queues);
         }
+        if let Some(backup) = fleet.get("last_backup").filter(|it| **it != Value::Null) {
+            say("backup", &series::describe_last(backup));
+        }
         // Not a warning: in releases without outputs, it was normal for a data stream export to send nothing.
         if let [first, more @ ..] = &self.outputs.unserved_exports[..] {
             let more = if more.is_empty() { "" } else { "; more: rookery output list" };
@@ -293,6 +296,9 @@ impl Summary<'_> {
         fields.push(("silent_devices", number(fleet.number("silent_devices").unwrap_or(0))));
         fields.extend(
             fleet.get("stale_since").filter(|it| **it != Value::Null).map(|it| ("stale_since", it.clone())),
+        );
+        fields.extend(
+            fleet.get("last_backup").filter(|it| **it != Value::Null).map(|it| ("last_backup", it.clone())),
         );
         if !self.outputs.unserved_exports.is_empty() {
             fields.push(("unserved_exports", texts(self.outputs.unserved_exports.clone())));

@@ -2,6 +2,7 @@
 //!
 //! Reading order:
 //! * identity and time: [`id`], [`principal`], [`timestamp`], [`cluster_time`], [`running_time`], [`stamp`],
+//!   [`last_backup`],
 //!   [`stable_hash`];
 //! * topics: [`kind`] and [`address`] define the canonical form, and [`resolve`] converts to it using [`names`],
 //!   [`alias`] and the registry's [`topic_settings`];
@@ -56,6 +57,7 @@ pub mod json_scanner;
 pub mod json_text;
 pub mod json_value;
 pub mod kind;
+pub mod last_backup;
 pub mod lifecycle;
 pub mod listening_clock;
 pub mod monitoring;

@@ -1,6 +1,6 @@
 //! Creates, verifies and restores backups of the catalog and, optionally, the queues.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Read};
@@ -8,8 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::partitions::backup as pieces;
+use rookery_cluster::interface::disk_space::{DiskProbe as _, DiskReserve, StatvfsProbe};
+use rookery_cluster::partitions::backup::{self as pieces, BackupPiece};
 use rookery_cluster::recovery::attachment::AttachmentWriter;
+pub use rookery_cluster::recovery::attachment::{BackupBytes, snapshot_bytes};
 use rookery_cluster::recovery::backup::{self, BackupFacts, RestoreTarget};
 pub use rookery_cluster::recovery::backup::{BackupError, BackupSource};
 pub use rookery_cluster::recovery::lineage::{BackupOrigin, HistoryPoint};
@@ -19,6 +21,7 @@ use rookery_cluster::{
 use sha2::{Digest as _, Sha256};
 
 use super::STORAGE_DIRECTORY;
+use super::clock_file::SavedClock;
 use super::hashing::hash_of;
 use super::markers;
 use super::open::Store;
@@ -26,9 +29,12 @@ use super::queues::{QueueError, Queues, check_record, is_partition_record};
 use super::replica::{View, read_catalog, restore_error};
 use super::wire;
 use crate::clock;
+use crate::domain::amount::rounded_bytes;
 use crate::domain::catalog::{Catalog, PortableRecords, Record};
 use crate::domain::output::Output;
 use crate::domain::placement::Placement;
+use crate::domain::running_time::ExpiryPause;
+use crate::domain::timestamp::Timestamp;
 
 /// The time that a restore allows for starting the nodes and for clients to reconnect.
 const RECONNECT_TIME_S: u64 = 3600;
@@ -50,6 +56,7 @@ impl Store {
         QueueBackup {
             queues,
             epoch,
+            began_at: clock::now(),
             partitions,
             copy: None,
             restarts: 0,
@@ -65,6 +72,7 @@ const RESTARTS_MAX: u32 = 64;
 pub struct QueueBackup {
     queues: Queues,
     epoch: u64,
+    began_at: Timestamp,
     /// The remaining partitions, in reverse order.
     partitions: Vec<u32>,
     /// The transfer ID of the export in progress, and the number of its next piece.
@@ -93,7 +101,7 @@ impl QueueBackup {
         }
         self.copy = (!piece.is_last).then_some((transfer, piece.number + 1));
         self.partitions.pop_if(|_| piece.is_last);
-        let bytes = pieces::encode(&piece);
+        let bytes = pieces::encode(&BackupPiece { backup_began_at: self.began_at.nanoseconds, ..piece });
         self.sum.iter_mut().for_each(|sum| sum.add(&bytes));
         Ok(Some(bytes))
     }
@@ -108,24 +116,42 @@ fn replicas_in(placements: &[Placement]) -> BTreeMap<u32, u64> {
     (0..).zip(placements).filter_map(|(number, it)| Some((number, *it.voters.first()?))).collect()
 }
 
-/// Validates the queues of a backup, and returns the number of queued messages.
-fn check_queues(placements: &[Placement], source: &mut dyn BufRead) -> Result<u64, RestoreError> {
-    let mut messages = BTreeMap::new();
+/// What [`check_queues`] has found.
+#[derive(Debug, Clone, Copy, Default)]
+struct QueueSummary {
+    messages: u64,
+    /// When the backup began. Before release 0.12.0, only the time of its newest message is known.
+    taken_at: Timestamp,
+    /// The sum of the results of `measure`.
+    bytes: u64,
+}
+
+/// Validates the queues of a backup.
+fn check_queues(
+    placements: &[Placement],
+    source: &mut dyn BufRead,
+    measure: impl Fn(&BackupPiece) -> u64,
+) -> Result<QueueSummary, RestoreError> {
+    let (mut partitions, mut taken_at) = (BTreeMap::new(), Timestamp::default());
     let whole = pieces::read(source, |piece| {
-        let count = messages.entry(piece.partition).or_insert(0);
+        let (messages, bytes) = partitions.entry(piece.partition).or_insert((0, 0));
         if piece.number == 0 {
-            *count = 0;
+            (*messages, *bytes) = (0, 0);
         }
+        *bytes += measure(&piece);
+        taken_at = taken_at.max(Timestamp::from_nanoseconds(piece.backup_began_at));
         for record in piece.records {
-            *count += check_record(&record.key, record.value)?;
+            *messages += check_record(&record.key, record.value, &mut taken_at)?;
         }
         Ok(())
     });
     let whole = whole.map_err(|error: io::Error| RestoreError::Invalid { rule: error.to_string() })?;
-    match replicas_in(placements).into_keys().find(|partition| !whole.contains(partition)) {
-        Some(partition) => Err(RestoreError::Invalid { rule: format!("partition {partition} is missing") }),
-        None => Ok(messages.values().sum()),
+    if let Some(partition) = replicas_in(placements).into_keys().find(|partition| !whole.contains(partition))
+    {
+        return Err(RestoreError::Invalid { rule: format!("partition {partition} is missing") });
     }
+    let (messages, bytes) = partitions.values().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    Ok(QueueSummary { messages, taken_at, bytes })
 }
 
 /// A summary of a backup's content.
@@ -152,14 +178,14 @@ pub struct BackupContent {
 /// # Errors
 /// If the backup is unreadable or invalid.
 pub fn verify(backup: BackupSource<'_>, formats: Formats) -> Result<BackupContent, BackupError> {
-    let (mut content, mut messages) = (Catalog::new(), None);
+    let (mut content, mut found) = (Catalog::new(), None);
     let facts = backup::verify(backup, |body, queues| {
         (content, _) = read_catalog(body, formats)?;
-        messages = queues.map(|queues| check_queues(content.placements(), queues)).transpose()?;
+        found = queues.map(|queues| check_queues(content.placements(), queues, |_| 0)).transpose()?;
         Ok(())
     })?;
     let sessions = (0..content.partition_count()).flat_map(|it| content.sessions_of_partition(it)).count();
-    let queues = messages.map(|messages| (sessions as u64, messages));
+    let queues = found.map(|it| (sessions as u64, it.messages));
     let content = content.without_sessions();
     let (registries, devices, brokers) = content.counts();
     let (stored_messages, _) = content.stored_message_totals();
@@ -170,7 +196,7 @@ pub fn verify(backup: BackupSource<'_>, formats: Formats) -> Result<BackupConten
         brokers,
         stored_messages,
         queues,
-        hash: hash_of(content.records().map(comparable)),
+        hash: hash_of(content.records().filter_map(comparable)),
     })
 }
 
@@ -180,14 +206,14 @@ pub fn verify(backup: BackupSource<'_>, formats: Formats) -> Result<BackupConten
 /// # Errors
 /// If the backup is unreadable or invalid.
 pub fn verify_as_stream(backup: BackupSource<'_>, formats: Formats) -> Result<BackupContent, BackupError> {
-    let (mut summary, mut messages) = (RecordSummary::default(), None);
+    let (mut summary, mut found) = (RecordSummary::default(), None);
     let facts = backup::verify(backup, |body, queues| {
         wire::scan_snapshot(body, formats.newest(), |record| summary.add(record)).map_err(restore_error)?;
-        messages = queues.map(|queues| check_queues(&summary.placements, queues)).transpose()?;
+        found = queues.map(|queues| check_queues(&summary.placements, queues, |_| 0)).transpose()?;
         Ok(())
     })?;
     let RecordSummary { registries, devices, brokers, stored_messages, sessions, hasher, .. } = summary;
-    let (queues, hash) = (messages.map(|messages| (sessions, messages)), hasher.finalize().into());
+    let (queues, hash) = (found.map(|it| (sessions, it.messages)), hasher.finalize().into());
     Ok(BackupContent { facts, registries, devices, brokers, stored_messages, queues, hash })
 }
 
@@ -215,7 +241,7 @@ impl RecordSummary {
             Record::Partitions { placements, .. } => self.placements = Arc::clone(placements),
             _ => {}
         }
-        let records = self.portable.convert(record).map(comparable);
+        let records = self.portable.convert(record).filter_map(comparable);
         wire::encode_records(records, |bytes| self.hasher.update(bytes));
     }
 }
@@ -240,6 +266,8 @@ pub struct RestoredContent {
     pub active_outputs: Vec<String>,
     /// Whether the backup includes sessions and queues.
     pub has_queues: bool,
+    /// How much more free space the node needs in order to keep all restored messages, and accept new ones.
+    pub missing_bytes: u64,
 }
 
 impl RestoredContent {
@@ -253,7 +281,7 @@ impl RestoredContent {
                 };
                 format!("{folder}/{owner}/{}", output.name)
             });
-        Self { counts: catalog.counts(), active_outputs: active.collect(), has_queues }
+        Self { counts: catalog.counts(), active_outputs: active.collect(), has_queues, missing_bytes: 0 }
     }
 }
 
@@ -276,8 +304,8 @@ pub fn restore(
     let storage = data_dir.join(STORAGE_DIRECTORY);
     let using = |source| ClusterStartError::Io { action: "use", path: data_dir.to_owned(), source };
     let owner = FileOwner::of_node(data_dir, &storage).map_err(using)?;
-    let deadline = clock::now().plus_seconds(RECONNECT_TIME_S);
-    let held = RefCell::new(BTreeMap::new());
+    let now = clock::now();
+    let (held, found) = (RefCell::new(BTreeMap::new()), Cell::new(QueueSummary::default()));
     let mut content = RestoredContent::default();
     let check = |body: &mut dyn Read, queues: Option<&mut dyn BufRead>| {
         let (catalog, format) = read_catalog(body, formats)?;
@@ -291,8 +319,13 @@ pub fn restore(
         // Keep sessions only if the backup has their queues.
         let rest = match queues {
             _ if catalog.partition_count() == 0 && !is_changed => return Ok(None),
-            Some(queues) => check_queues(catalog.placements(), queues)
-                .map(|_| catalog.restored_with_sessions(deadline))?,
+            Some(queues) => {
+                let measure =
+                    |piece: &_| if discards_messages { 0 } else { pieces::restored_bytes_min(piece) };
+                found.set(check_queues(catalog.placements(), queues, measure)?);
+                let downtime = ExpiryPause { from: found.get().taken_at, to: now };
+                catalog.restored_with_sessions(downtime, now.plus_seconds(RECONNECT_TIME_S))
+            }
             None => catalog.without_sessions(),
         };
         held.replace(replicas(&rest));
@@ -300,22 +333,51 @@ pub fn restore(
     };
     let keeps = |key: &[u8]| !discards_messages || is_partition_record(key);
     let unpack = |directory: &Path, queues: &mut dyn BufRead| {
-        pieces::restore(directory, queues, &held.borrow(), keeps)
+        let QueueSummary { taken_at, bytes, .. } = found.get();
+        check_room(directory, bytes)?;
+        pieces::restore(directory, queues, &held.borrow(), keeps)?;
+        // The first start records the rest of the downtime.
+        SavedClock { cluster_ns: now.max(taken_at).nanoseconds.cast_signed(), offset_ms: 0 }
+            .create(data_dir, owner)
     };
+    let had_clock = SavedClock::read(data_dir).is_some();
     let target = RestoreTarget { storage: &storage, owner, aside };
     // Remove the markers first: they would make the next start discard the restored directory.
     let mark = markers::lift(data_dir).map_err(using)?;
     let restored = backup::restore(target, backup, check, unpack);
     if restored.is_err() {
         mark.put_back().map_err(using)?;
+        if !had_clock {
+            SavedClock::remove(data_dir).map_err(using)?;
+        }
     }
-    Ok((restored?, content))
+    Ok((restored?, RestoredContent { missing_bytes: missing_bytes(&storage, found.get().bytes), ..content }))
 }
 
-/// Clears what a backup or a restore itself changes, so that the hash stays the same: a token's last use, and the pause
-/// of an output.
-fn comparable(mut record: Record) -> Record {
+/// Fails if queues that take at least `needed_bytes` certainly do not fit.
+fn check_room(directory: &Path, needed_bytes: u64) -> io::Result<()> {
+    let space = StatvfsProbe.measure(directory)?;
+    if space.total_bytes == 0 || needed_bytes <= space.free_bytes {
+        return Ok(());
+    }
+    let (needed, free) = (rounded_bytes(needed_bytes), rounded_bytes(space.free_bytes));
+    let reason = format!("its queued messages need at least {needed}, and {free} are free");
+    Err(io::Error::new(io::ErrorKind::StorageFull, reason))
+}
+
+/// Queues may take three quarters of the space above the reserve (`domain::queue::pressure`).
+fn missing_bytes(storage: &Path, queue_bytes: u64) -> u64 {
+    StatvfsProbe.measure(storage).map_or(0, |space| {
+        let reserve_bytes = DiskReserve::new(space.total_bytes, None, None, 0).queue_bytes;
+        (reserve_bytes + queue_bytes / 3).saturating_sub(space.free_bytes)
+    })
+}
+
+/// Clears what a backup or a restore itself changes, so that the hash stays the same: a token's last use, the pause
+/// of an output, and the time of the last backup.
+fn comparable(mut record: Record) -> Option<Record> {
     match &mut record {
+        Record::LastBackup(_) => return None,
         Record::Token(token) => Arc::make_mut(token).last_used_at = None,
         Record::Output(output) if output.is_paused_by_restore => {
             let output = Arc::make_mut(output);
@@ -323,5 +385,5 @@ fn comparable(mut record: Record) -> Record {
         }
         _ => {}
     }
-    record
+    Some(record)
 }

@@ -9,6 +9,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use rookery_cluster::{FileOwner, sync_parent};
+
 const FILE: &str = "clock";
 
 /// The content of the file.
@@ -50,6 +52,28 @@ impl SavedClock {
             fs::File::open(data_dir)?.sync_all()?;
         }
         Ok(())
+    }
+
+    /// Creates the file for a restore, unless the directory has a valid one.
+    pub(super) fn create(self, data_dir: &Path, owner: FileOwner) -> io::Result<()> {
+        if Self::read(data_dir).is_some() {
+            return Ok(());
+        }
+        Self::remove(data_dir)?;
+        let path = data_dir.join(FILE);
+        // `create_new` keeps root from following a symlink that the service's user has planted.
+        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        file.write_all(self.text().as_bytes())?;
+        owner.take(&path)?;
+        file.sync_all()?;
+        sync_parent(&path)
+    }
+
+    pub(super) fn remove(data_dir: &Path) -> io::Result<()> {
+        match fs::remove_file(data_dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// The line is written twice, so that damage shows.

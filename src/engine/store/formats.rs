@@ -15,7 +15,7 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size, of_backups];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -69,6 +69,10 @@ impl CatalogHandle {
         }
         CHECKS.iter().filter_map(|check| check(command)).find(|feature| !feature.is_in(written))
     }
+}
+
+fn of_backups(command: &Command) -> Option<Feature> {
+    matches!(command, Command::RecordBackup(_)).then_some(Feature::BACKUP_RECORDS)
 }
 
 /// The previous release would ignore a registry or broker setting that it lacks.

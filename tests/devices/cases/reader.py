@@ -35,7 +35,7 @@ ENDLESS_STREAMS = ("Follow", "Trace", "WatchEvents")
 TABLE = """
 rookery.admin.v1.AccessService viewer: GetCaller GetServerAuthority ListFolders ListResources
 rookery.admin.v1.AuditService denied: List
-rookery.admin.v1.BackupService denied: Create
+rookery.admin.v1.BackupService denied: Create Record
 rookery.admin.v1.ClusterService viewer: GetFleet GetRebalancePlan GetStatus ListMembers WatchEvents
     denied: PromoteMember RemoveMember SetLease TransferLeadership
 rookery.admin.v1.ConnectionLogService viewer: List

@@ -21,6 +21,7 @@ use self::budget::SpaceBudget;
 use self::directory::QueueFiles;
 pub use self::directory::{pending_compaction_bytes, stored_replica_count};
 pub(crate) use self::streams::{FrameStreams, service};
+pub(super) use self::tree::BLOCK_BYTES;
 use super::environment::{PartitionEnvironment, QueueSpace, SalvageSource, SegmentFiles, Tree};
 use super::handle::PartitionInbox;
 use super::host;

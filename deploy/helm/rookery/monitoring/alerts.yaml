@@ -232,6 +232,21 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is {{ $value }} s away from the cluster time"
           action: "Fix NTP on this machine. A single node adopts the new time after 15 minutes."
+      - alert: RookeryBackupsStopped
+        # For nightly backups. The metric is absent until the first backup with --directory.
+        expr: min without (instance, pod) (rookery_last_backup_age_seconds) > 36 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last scheduled backup is {{ $value | humanizeDuration }} old"
+          action: "Check the log of the job that runs rookery backup create --directory, and its token and disk."
+      - alert: RookeryBackupIncomplete
+        expr: min without (instance, pod) (rookery_last_backup_incomplete) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last scheduled backup lacks the sessions and queues"
+          action: "The log of the backup job names the cause. Give the backups more room, or pass --queues=false."
       - alert: RookeryPartitionsFull
         expr: rookery_partitions_full > 0
         for: 1m

@@ -9,7 +9,7 @@ spec:
     - name: backup
       {{- include "rookery.image" .root | nindent 6 }}
       command: [rookery]
-      args: [backup, create, --directory=/backups, --keep={{ $backup.keep }}, --queues{{ if not .queues }}=false{{ end }}]
+      args: [backup, create, --directory=/backups, --keep={{ $backup.keep }}, {{ if .queues }}--queues-timeout=5h{{ else }}--queues=false{{ end }}]
       env: {{- include "rookery.caller.env" .root | nindent 8 }}
         {{- if $backup.keySecret }}
         - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}
@@ -59,7 +59,8 @@ spec:
             onExitCodes: {containerName: backup, operator: In, values: [4]}
             # The schema of Kubernetes 1.27 requires this field.
             onPodConditions: []
-      activeDeadlineSeconds: 3600
+      # An hour more than --queues-timeout, so that slow queues still leave a backup of everything else.
+      activeDeadlineSeconds: 21600
       template: {{- include "rookery.backupPod" (dict "root" . "restartPolicy" "Never" "queues" .Values.backup.queues) | nindent 8 }}
 {{- $isScheduled := lookup "batch/v1" "CronJob" .Release.Namespace (printf "%s-backup" $full) }}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "rookery.backupClaimName" .) }}

@@ -11,6 +11,11 @@
 {{- range list "rookery.image" "rookery.jobPod" "rookery.confined" "rookery.backupClaimName" }}
 {{- $inputs = append $inputs (include . $) }}
 {{- end }}
+{{- /* The value is missing after `helm upgrade --reuse-values` from an earlier chart. */ -}}
+{{- $discards := eq (toString .queues) "false" }}
+{{- if $discards }}
+{{- $inputs = append $inputs "--queues=false" }}
+{{- end }}
 {{- $checksum := toJson $inputs | sha256sum | trunc 16 }}
 {{- $live := lookup "batch/v1" "Job" $.Release.Namespace (printf "%s-restore" $full) }}
 {{- if ne (dig "metadata" "annotations" "rookery/checksum" $checksum $live) $checksum }}
@@ -34,7 +39,7 @@ spec:
         - name: restore
           {{- include "rookery.image" $ | nindent 10 }}
           command: [rookery]
-          args: [backup, restore, {{ printf "/backups/%s" (.file | default "") | trimSuffix "/" | quote }}, --to=/var/lib/rookery, --replace]
+          args: [backup, restore, {{ printf "/backups/%s" (.file | default "") | trimSuffix "/" | quote }}, --to=/var/lib/rookery, --replace{{ if $discards }}, --queues=false{{ end }}]
           {{- if $backup.keySecret }}
           env:
             - {name: ROOKERY_BACKUP_KEY_FILE, value: /etc/rookery/backup/backup.key}

@@ -64,7 +64,7 @@ rookery.admin.v1.AccessService
 rookery.admin.v1.AuditService
   -: List
 rookery.admin.v1.BackupService
-  -: Create
+  -: Create Record
 rookery.admin.v1.ClusterService
   -: GetFleet GetRebalancePlan GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
 rookery.admin.v1.ConnectionLogService

@@ -81,6 +81,7 @@ impl Catalog {
             Command::ChangeIdentity(change) => self.change_identity(change, events)?,
             Command::Tick { now } => self.tick(position, now, events),
             Command::ChangePauses(change) => self.running_time.change(change),
+            Command::RecordBackup(backup) => self.last_backup = Some(backup),
             Command::SpoolTaken(reports) => self.take_spool(&reports, events),
             Command::DiscardSpooled(stamps) => self.discard_spooled(&stamps, events),
             Command::Place(changes) => self.place(changes, events),

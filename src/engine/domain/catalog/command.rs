@@ -31,6 +31,7 @@ use crate::domain::id::{
     BrokerId, DeviceId, ExportId, FolderId, OperationId, PasswordId, RegistryId, TokenId,
 };
 use crate::domain::labels::Labels;
+use crate::domain::last_backup::LastBackup;
 use crate::domain::log_options::{LogOptions, LogOptionsEdit};
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::placement::{PlacementChange, StorageSettings};
@@ -122,6 +123,8 @@ pub enum Command {
     },
     /// Changes the periods that do not count toward expiry.
     ChangePauses(PauseChange),
+    /// Records a scheduled backup. From format 12 on.
+    RecordBackup(LastBackup),
     /// Records how far each partition has consumed the spool.
     SpoolTaken(Vec<(u16, Stamp)>),
     /// Removes spool items that every partition with an affected queue has consumed.

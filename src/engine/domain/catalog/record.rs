@@ -25,6 +25,7 @@ use crate::domain::device_command::MailboxCommand;
 use crate::domain::fairness::FolderQuotas;
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::identity::{HttpAuthenticator, Issuer, IssuerDiscovery};
+use crate::domain::last_backup::LastBackup;
 use crate::domain::listening_clock::Reading;
 use crate::domain::monitoring::MonitoringRecord;
 use crate::domain::output::Output;
@@ -152,6 +153,8 @@ pub enum Record {
     },
     /// A period that does not count toward expiry.
     Pause(ExpiryPause),
+    /// The newest scheduled backup. From format 12 on.
+    LastBackup(LastBackup),
     /// An unacknowledged data loss.
     DataLoss(DataLoss),
     /// A node's replica settings.
@@ -346,6 +349,7 @@ impl Catalog {
             .chain(self.data_losses().copied().map(Record::DataLoss))
             .chain(self.storage_settings().map(|(node, it)| Record::Storage { node, settings: it.clone() }))
             .chain(self.running_time.pauses().iter().copied().map(Record::Pause))
+            .chain(self.last_backup.map(Record::LastBackup))
             .chain(sessions)
             .chain(caps)
             .chain(self.shared_subscriptions().cloned().map(Record::Group))

@@ -43,13 +43,14 @@ use super::session_state::will_table::WillTable;
 use super::silence::silence_table::SilenceTable;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId, TokenId};
+use crate::domain::last_backup::LastBackup;
 use crate::domain::memory_parts::LocalBytes;
 use crate::domain::packed::PackedMap;
 use crate::domain::placement::{DataLoss, Placement, StorageSettings};
 use crate::domain::principal::Principal;
 use crate::domain::queue::once::Seen;
 use crate::domain::quota::CatalogLimits;
-use crate::domain::running_time::RunningTime;
+use crate::domain::running_time::{ExpiryPause, PauseChange, RunningTime};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
@@ -104,6 +105,7 @@ pub struct Catalog {
     /// The newest data format of any applied command, or 0 before the first format with a [`Gate`].
     pub(super) format: u32,
     pub(super) running_time: RunningTime,
+    pub(super) last_backup: Option<LastBackup>,
     pub(super) index: Indices,
 }
 
@@ -206,6 +208,11 @@ impl Catalog {
         &self.running_time
     }
 
+    /// The newest scheduled backup of this cluster, or of one that it was restored from.
+    pub fn last_backup(&self) -> Option<LastBackup> {
+        self.last_backup
+    }
+
     /// The limits in force.
     pub fn limits(&self) -> &CatalogLimits {
         &self.limits
@@ -287,10 +294,12 @@ impl Catalog {
         rest
     }
 
-    /// The state that a restore with queues starts from. It has no wills and no losses of the old cluster. The expiry
-    /// restarts for sessions that would expire by `deadline`, because their clients had no cluster to return to.
+    /// The state that a restore with queues starts from. It has no wills and no losses of the old cluster.
+    ///
+    /// `downtime` lasts from the latest time that the queues show until the restore. The expiry restarts for sessions
+    /// that would still expire by `deadline`, because their clients have yet to find the new cluster.
     #[must_use]
-    pub fn restored_with_sessions(&self, deadline: Timestamp) -> Self {
+    pub fn restored_with_sessions(&self, downtime: ExpiryPause, deadline: Timestamp) -> Self {
         let mut restored = Self { wills: WillTable::default(), losses: OrdMap::new(), ..self.clone() };
         restored.silence = self.silence.after_restore();
         restored.alarms = self.alarms.after_restore();
@@ -298,8 +307,14 @@ impl Catalog {
         while !restored.endings.is_empty() {
             restored.end_next_piece(None, &mut Vec::new());
         }
-        for (session, state) in restored.persistent.clone().entries() {
-            if state.expires_at().is_some_and(|at| at <= deadline) {
+        let sessions = restored.persistent.clone();
+        let from =
+            sessions.entries().filter_map(|(_, state)| state.left_at).fold(downtime.from, Timestamp::max);
+        if from != Timestamp::default() {
+            restored.running_time.change(PauseChange::Add(ExpiryPause { from, ..downtime }));
+        }
+        for (session, state) in sessions.entries() {
+            if restored.has_expired(&state, deadline) {
                 restored.persistent.change(session.id, |it| (it.left_at, it.postponed_from) = (None, None));
             }
         }

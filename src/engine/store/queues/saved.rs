@@ -248,11 +248,19 @@ pub(super) fn inherit(records: &MachineRecords, decided: Stamp, now: Timestamp) 
 }
 
 /// Validates one record of a backup. Returns the number of queued messages if the record is a queue's state.
-pub(in crate::store) fn check_record(key: &[u8], value: Bytes) -> io::Result<u64> {
+/// Raises `newest` to the time of each message in the record.
+pub(in crate::store) fn check_record(key: &[u8], value: Bytes, newest: &mut Timestamp) -> io::Result<u64> {
     match key.first().copied() {
         Some(PARTITION_KEY) => wire::decode_partition(value).map(|_| 0).map_err(damaged),
         Some(QUEUE_KEY) => wire::decode_queue(value).map(|(state, _)| state.messages()).map_err(damaged),
-        Some(PAGE_KEY | SHARED_KEY) => wire::decode_page(value).map(|_| 0).map_err(damaged),
+        Some(PAGE_KEY | SHARED_KEY) => {
+            for item in wire::decode_page(value).map_err(damaged)? {
+                if let PageItem::Own(message) = item {
+                    *newest = message.at.max(*newest);
+                }
+            }
+            Ok(0)
+        }
         Some(REFERENCES_KEY | REFERENCE_COUNT_KEY | UNRELEASED_KEY) => last_number(&value).map(|_| 0),
         _ => Err(damaged("a record is of an unknown kind")),
     }

@@ -373,7 +373,8 @@ async fn a_restart_keeps_the_session_and_publishes_its_will_and_a_restored_backu
     drop(store);
     let restored = other.path().join("data");
     std::fs::create_dir(&restored).unwrap();
-    let source = backup::BackupSource { file: &std::fs::File::open(&file).unwrap(), path: &file };
+    let opened = std::fs::File::open(&file).unwrap();
+    let source = backup::BackupSource::plain(&opened, &file);
     backup::restore(source, &restored, backup::RestoreOptions::default(), FORMATS).unwrap();
 
     // The restored snapshot was labelled format 4, so release 0.4.0 would open it and drop the newer fields.

@@ -30,7 +30,8 @@ async fn a_restore_restarts_the_timers_of_a_cluster_without_partitions() {
     store.shutdown().await;
     let restored = other.path().join("data");
     std::fs::create_dir(&restored).unwrap();
-    let source = backup::BackupSource { file: &std::fs::File::open(&file).unwrap(), path: &file };
+    let opened = std::fs::File::open(&file).unwrap();
+    let source = backup::BackupSource::plain(&opened, &file);
     backup::restore(source, &restored, backup::RestoreOptions::default(), FORMATS).unwrap();
 
     let (store, _) = start(&restored.join(STORAGE_DIRECTORY), FORMATS).await;

@@ -14,7 +14,7 @@ use super::outputs::{output_change_from_wire, output_change_to_wire};
 use super::partitions::{
     changes_from_wire, changes_to_wire, stamps_from_wire, stamps_to_wire, storage_from_wire, storage_to_wire,
 };
-use super::persistent::{pause_from_wire, pause_to_wire};
+use super::persistent::{backup_from_wire, backup_to_wire, pause_from_wire, pause_to_wire};
 use super::persistent::{stamp_from_wire, stamp_to_wire};
 use super::provisioning::{
     decisions_from_wire, decisions_to_wire, provisioning_change_from_wire, provisioning_change_to_wire,
@@ -114,6 +114,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::Tick { now } => Body::Tick(now.nanoseconds),
         Command::ChangePauses(PauseChange::Add(pause)) => Body::AddPause(pause_to_wire(*pause)),
         Command::ChangePauses(PauseChange::Remove(pause)) => Body::RemovePause(pause_to_wire(*pause)),
+        Command::RecordBackup(backup) => Body::RecordBackup(backup_to_wire(*backup)),
         Command::SpoolTaken(reports) => Body::SpoolTaken(stamps_to_wire(reports)),
         Command::DiscardSpooled(stamps) => Body::DiscardSpooled(pb::SpoolStamps {
             stamps: stamps.iter().copied().map(stamp_to_wire).collect(),
@@ -196,6 +197,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::Tick(now) => Command::Tick { now: time(now) },
         Body::AddPause(pause) => Command::ChangePauses(PauseChange::Add(pause_from_wire(pause))),
         Body::RemovePause(pause) => Command::ChangePauses(PauseChange::Remove(pause_from_wire(pause))),
+        Body::RecordBackup(backup) => Command::RecordBackup(backup_from_wire(backup)),
         Body::SpoolTaken(reports) => Command::SpoolTaken(stamps_from_wire(reports)?),
         Body::DiscardSpooled(pb::SpoolStamps { stamps }) => {
             let stamps = stamps.into_iter().map(Some).map(stamp_from_wire);

@@ -13,6 +13,7 @@ use crate::domain::catalog::{
     SpaceSettingsPatch, WillStage,
 };
 use crate::domain::device_type::DeviceType;
+use crate::domain::last_backup::LastBackup;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::once::Seen;
 use crate::domain::queue::policy::{LimitSetting, QueueSettings};
@@ -218,6 +219,14 @@ pub(super) fn persistent_from_wire(stored: pb::PersistentSession) -> Result<Reco
     };
     let seen = stored.seen.map(seen_from_wire).transpose()?.map(Arc::new);
     Ok(Record::PersistentSession { session: Arc::new(session), state: Arc::new(state), seen })
+}
+
+pub(super) fn backup_to_wire(backup: LastBackup) -> pb::LastBackup {
+    pb::LastBackup { at: backup.at.nanoseconds, is_incomplete: backup.is_incomplete }
+}
+
+pub(super) fn backup_from_wire(backup: pb::LastBackup) -> LastBackup {
+    LastBackup { at: time(backup.at), is_incomplete: backup.is_incomplete }
 }
 
 pub(super) fn pause_to_wire(pause: ExpiryPause) -> pb::Pause {

@@ -27,9 +27,9 @@ use super::partitions::{
 };
 use super::per_device::PerDeviceDecoder;
 use super::persistent::{
-    expiry_cap_from_wire, expiry_cap_to_wire, pause_from_wire, pause_to_wire, pending_will_from_wire,
-    pending_will_to_wire, persistent_from_wire, persistent_to_wire, shared_subscription_from_wire,
-    shared_subscription_to_wire,
+    backup_from_wire, backup_to_wire, expiry_cap_from_wire, expiry_cap_to_wire, pause_from_wire,
+    pause_to_wire, pending_will_from_wire, pending_will_to_wire, persistent_from_wire, persistent_to_wire,
+    shared_subscription_from_wire, shared_subscription_to_wire,
 };
 use super::provisioning::{
     provisioning_item_from_wire, provisioning_item_to_wire, restorable_from_wire, restorable_to_wire,
@@ -321,6 +321,7 @@ fn record_to_wire(record: &Record) -> Item {
         Record::Part(part) => Item::Part(part_to_wire(part)),
         Record::Partitions { taken, placements } => Item::Partitions(partitions_to_wire(taken, placements)),
         Record::Storage { node, settings } => Item::Storage(storage_to_wire(*node, Some(settings))),
+        Record::LastBackup(backup) => Item::LastBackup(backup_to_wire(*backup)),
         Record::Pause(pause) => Item::Pause(pause_to_wire(*pause)),
         Record::ClearedTopic(digest, written) => Item::ClearedTopic(cleared_topic_to_wire(digest, *written)),
         Record::Tombstone(folder, key, at) => Item::Tombstone(tombstone_to_wire(folder, key, *at)),
@@ -419,6 +420,7 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
             node: it.node,
             settings: storage_from_wire(required(it.settings, "settings")?)?,
         },
+        Item::LastBackup(backup) => Record::LastBackup(backup_from_wire(backup)),
         Item::Pause(pause) => Record::Pause(pause_from_wire(pause)),
         Item::ClearedTopic(cleared) => cleared_topic_from_wire(&cleared)?,
         Item::Tombstone(tombstone) => tombstone_from_wire(tombstone)?,

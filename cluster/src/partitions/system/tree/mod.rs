@@ -37,7 +37,7 @@ use super::budget::SpaceBudget;
 use crate::partitions::environment::{Scan, Tree, TreeSnapshot, TreeWrite};
 use crate::storage::lsm_files::{self, TableFile};
 
-const BLOCK_BYTES: u32 = 16 * 1024;
+pub(in crate::partitions) const BLOCK_BYTES: u32 = 16 * 1024;
 const COMPRESSION: CompressionType = CompressionType::Lz4;
 /// The manifest counts the runs of a level in one byte, and the library does not check for overflow.
 const UNCOMPACTED_RUNS_MAX: usize = 250;

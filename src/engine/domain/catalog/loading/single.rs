@@ -64,6 +64,7 @@ impl Catalog {
             Record::Partitions { taken, placements } => {
                 (self.spool.taken, self.placements) = (taken, placements)
             }
+            Record::LastBackup(backup) => self.last_backup = Some(backup),
             Record::Pause(pause) => self.running_time.change(PauseChange::Add(pause)),
             Record::DataLoss(loss) => drop(self.losses.insert(loss.partition, loss)),
             Record::Evacuation { node, until } => drop(self.evacuations.insert(node, until)),

@@ -137,7 +137,7 @@ impl Catalog {
     }
 
     /// Whether the client has been offline for the session's expiry interval, in running time.
-    fn has_expired(&self, state: &Persistence, now: Timestamp) -> bool {
+    pub(in crate::domain::catalog) fn has_expired(&self, state: &Persistence, now: Timestamp) -> bool {
         let postponed = state.postponed_until().map(|until| self.running_time.date_of(until));
         let end = postponed.or_else(|| Some(self.running_time.deadline(state.left_at?, state.expiry_s)));
         end.is_some_and(|at| at <= now)

@@ -21,6 +21,7 @@ use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::output::Output;
 use crate::domain::placement::{PlacementChange, PlacementKind};
+use crate::domain::running_time::ExpiryPause;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 
@@ -234,7 +235,10 @@ fn a_restore_keeps_alarms_restarts_timers_and_forgets_marks() {
     plant.observe(40, Raise, &["d1", "d2"]);
     let (restored, mut portable) = (plant.catalog().without_sessions(), PortableRecords::default());
     assert!(plant.catalog().records().flat_map(|it| portable.convert(it)).eq(restored.records()));
-    assert!(plant.catalog().restored_with_sessions(at(0)).alarms == restored.alarms);
+    assert!(
+        plant.catalog().restored_with_sessions(ExpiryPause { from: at(0), to: at(0) }, at(0)).alarms
+            == restored.alarms
+    );
     plant.fixture.catalog = restored;
     assert_eq!((plant.mark(), plant.catalog().active_alarms(&plant.rule)), (AlarmMark::default(), 1));
     assert_eq!(plant.catalog().due_alarms(&plant.rule, 0, (at(997), at(1000)), 9), [DeviceId::new("d2")]);

@@ -21,6 +21,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, OperationId, PasswordId, RegistryId};
+use crate::domain::last_backup::LastBackup;
 use crate::domain::placement::plan::{HostPresence, PlanSize, ReplicaHost, plan};
 use crate::domain::queue::QueueId;
 use crate::domain::quota::CatalogLimits;
@@ -297,6 +298,9 @@ fn persistent_command(catalog: &Catalog, step: &Step) -> Option<Command> {
         ),
         Step::Duty(14) if seconds.is_multiple_of(3) => {
             Command::ChangePauses(PauseChange::Add(ExpiryPause { from: now, to: now.plus_seconds(20) }))
+        }
+        Step::Duty(14) if seconds.is_multiple_of(5) => {
+            Command::RecordBackup(LastBackup { at: now, is_incomplete: seconds.is_multiple_of(2) })
         }
         _ => Command::Tick { now },
     })

@@ -17,6 +17,7 @@ use crate::domain::credential::CredentialReference;
 use crate::domain::id::{BrokerId, PasswordId, RegistryId};
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::placement::PlacementKind;
+use crate::domain::running_time::ExpiryPause;
 use crate::domain::session::{CloseCause, SessionId};
 use crate::domain::visits;
 use crate::mqtt::qos::QoS;
@@ -242,7 +243,14 @@ fn a_deleted_broker_leaves_nothing_to_a_new_one_with_its_id() {
         let mut fixture = crowded_broker(&by_password());
         fixture.done(Change::DeleteBroker { id: BrokerId::new("b") });
         assert_eq!((fixture.ended(), fixture.listed_connections()), (vec![], vec![]));
-        assert_eq!(fixture.catalog.restored_with_sessions(at(0)).all_persistent_sessions().count(), 0);
+        assert_eq!(
+            fixture
+                .catalog
+                .restored_with_sessions(ExpiryPause { from: at(0), to: at(0) }, at(0))
+                .all_persistent_sessions()
+                .count(),
+            0
+        );
         if is_reused {
             fixture.done(create_broker("b", ""));
         } else {

@@ -73,7 +73,19 @@ fn a_postponed_session_follows_a_step_back_and_a_lower_setting() {
 fn a_restore_restarts_the_expiry_of_a_postponed_session() {
     let (mut fixture, _) = paused();
     fixture.tick(1000);
-    fixture.catalog = fixture.catalog.restored_with_sessions(at(5000));
+    fixture.catalog = fixture.catalog.restored_with_sessions(pause(1000, 1400), at(5000));
     fixture.tick(5000);
     assert_eq!(fixture.catalog.next_due(), Some(at(5000 + EXPIRY_S)));
+}
+
+/// The time between a backup and its restore counted toward the age of queued messages.
+#[test]
+fn the_time_since_a_backup_is_downtime() {
+    let (mut fixture, session) = paused();
+    fixture.tick(1000);
+    let due = fixture.catalog.next_due().unwrap();
+    fixture.catalog = fixture.catalog.restored_with_sessions(pause(1000, 5000), at(5000));
+    assert_eq!(fixture.catalog.next_due(), Some(due.plus_seconds(4000)));
+    fixture.tick(5000);
+    assert!(fixture.lasts(session));
 }

@@ -252,7 +252,7 @@ fn a_long_run_of_shared_messages_is_released_in_pieces_also_across_restarts() {
         while saves == 0 || bench.saved.has_deferred_changes() {
             bench.save();
             bench.tree.scan(&[0], &[255]).map(Result::unwrap).for_each(|(key, value)| {
-                check_record(&key[size_of::<u64>()..], value).unwrap();
+                check_record(&key[size_of::<u64>()..], value, &mut Timestamp::default()).unwrap();
             });
             bench = Bench::open(bench.tree);
             assert_eq!(bench.read(2, 0), remaining);
