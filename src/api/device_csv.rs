@@ -78,7 +78,9 @@ fn read(content: &[u8], encoding: Option<TextEncoding>) -> Result<pb::ParseCsvRe
 
 fn response(table: DeviceTable<'_>) -> pb::ParseCsvResponse {
     let devices: Vec<_> = table.rows.iter().map(|row| device(&table, row)).collect();
+    let restricting = table.unread_restrictions();
     let (mut errors, mut warnings, mut first_lines) = (table.errors, table.notes, HashMap::new());
+    errors.extend(restricting);
     for device in &devices {
         let line = device.line as usize;
         errors.extend(violations(device).into_iter().map(|text| (line, text)));
@@ -102,7 +104,7 @@ fn response(table: DeviceTable<'_>) -> pb::ParseCsvResponse {
         errors: messages(errors),
         warnings: messages(warnings),
         skipped_columns: skipped.collect(),
-        has_taken_ids: false,
+        ..Default::default()
     }
 }
 

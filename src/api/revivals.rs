@@ -1,45 +1,15 @@
-//! Describes the deleted devices and credentials that a fleet file or a CSV file lists.
+//! Describes the removed devices and credentials that a fleet file or a CSV file lists.
 
-use rookery_engine::domain::catalog::{Catalog, Deletions, Put, PutEntity, Revived};
+use rookery_engine::domain::catalog::{Catalog, ListedRemoval, Put, PutEntity, Revived};
+use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::convert::timestamp;
 
-/// What a put lists although it was removed.
-pub struct RemovedItems {
-    /// What stays deleted, unless the caller restores it.
-    pub deleted: Deletions,
-    /// What `--prune` or the deletion of a registry or broker has removed.
-    pruned: Deletions,
-}
-
-impl RemovedItems {
-    /// See [`Catalog::revivals`] for the arguments.
-    pub fn of(catalog: &Catalog, put: &Put, started_at: Timestamp, generated: &[String]) -> Self {
-        let found = catalog.revivals(put, started_at, generated);
-        let deleted = catalog.deletions(put, &found, generated);
-        let revived = found.revived.into_iter().map(|(item, at)| (item, Some(at)));
-        let retired = found.pruned.into_iter().map(|it| (Revived::Certificate(it), None));
-        let mut pruned: Deletions = revived.chain(retired).collect();
-        pruned
-            .retain(|(item, _)| deleted.iter().all(|(other, _)| other != item && *other != Revived::Device));
-        Self { deleted, pruned }
-    }
-
-    pub fn is_deleted(&self, item: &Revived) -> bool {
-        self.deleted.iter().any(|(deleted, _)| deleted == item)
-    }
-
-    /// One entry for each item. The texts contain only what the caller sent, and the time of the deletion.
-    pub fn describe(&self, put: &Put, skips_deleted: bool) -> Vec<pb::Revival> {
-        let deleted = self.deleted.iter().map(|it| revival(put, it, skips_deleted));
-        let pruned = self.pruned.iter().map(|it| pb::Revival { is_pruned: true, ..revival(put, it, false) });
-        deleted.chain(pruned).collect()
-    }
-}
-
-fn revival(put: &Put, (item, at): &(Revived, Option<Timestamp>), is_skipped: bool) -> pb::Revival {
+/// The text contains only what the caller sent, and the time of the removal.
+pub fn describe(catalog: &Catalog, put: &Put, removal: &ListedRemoval) -> pb::Revival {
+    let ListedRemoval { ref item, at, is_pruned, is_skipped } = *removal;
     let (kind, credential) = match item {
         Revived::Device => ("device", String::new()),
         Revived::Certificate(fingerprint) => ("certificate", fingerprint.to_string()),
@@ -54,12 +24,17 @@ fn revival(put: &Put, (item, at): &(Revived, Option<Timestamp>), is_skipped: boo
     let text = match (is_skipped, item) {
         (false, _) => format!("{subject} {removal}, and the file brings it back"),
         (true, Revived::Password(_)) => {
-            format!("skipping {subject}, because it {removal}; a new password needs a new name")
+            format!(
+                "skipping {subject}, because it {removal}; a new value needs a new name, or --new-passwords=NAME"
+            )
         }
         (true, _) => format!("skipping {subject}, because it {removal}"),
     };
-    let deleted_at = at.map(timestamp);
-    pb::Revival { kind: kind.to_owned(), credential, deleted_at, is_skipped, text, is_pruned: false }
+    let author = at.filter(|_| !is_pruned).and_then(|at| catalog.removed_by(put, at));
+    let token = author.and_then(|id| catalog.token(&TokenId::new(id)));
+    let (deleted_at, deleted_by) =
+        (at.map(timestamp), token.map(|it| it.name.to_string()).unwrap_or_default());
+    pb::Revival { kind: kind.to_owned(), credential, deleted_at, is_skipped, text, is_pruned, deleted_by }
 }
 
 fn owner_of(put: &Put) -> String {

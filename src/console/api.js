@@ -70,6 +70,7 @@ export async function request(verb, path, options = {}) {
   const headers = { authorization: `Bearer ${bearer}`, 'extended-names': 'true' };
   if (resourceId) headers['resource-id'] = resourceId;
   if (deviceType && deviceType !== 'device') headers['device-type'] = deviceType;
+  if (options.isDisabled) headers['device-disabled'] = 'true';
   if (hasGeneratedPassword) headers['generated-password'] = 'true';
   if (idempotencyKey) headers['idempotency-key'] = idempotencyKey;
   // Old answers are better than none, and the page says that they are old.
@@ -178,7 +179,8 @@ addEventListener('hashchange', () => idempotencyKeys.clear());
  * @param {string} path
  * @param {object | string} [body]
  * @param {object} [query]
- * @param {{isRepeatable?: boolean, resourceId?: string, deviceType?: string, hasGeneratedPassword?: boolean}} [options]
+ * @param {{isRepeatable?: boolean, resourceId?: string, deviceType?: string, isDisabled?: boolean,
+ *   hasGeneratedPassword?: boolean}} [options]
  *   Set `isRepeatable` only if the method honours an idempotency key. Set `hasGeneratedPassword` only for a password
  *   from `newPassword`, because the server then stores a fast hash.
  */

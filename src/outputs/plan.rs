@@ -10,7 +10,7 @@ use rookery_egress::settings::secret_keys::merge_secrets;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::output::{Output, OutputSizeLimit};
+use rookery_engine::domain::output::{Intake, Output, OutputSizeLimit};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::store::features::Feature;
 use serde_json::Value as Json;
@@ -112,11 +112,17 @@ pub(crate) async fn plan(
     if !is_same_target {
         check_reach(host, &definition.target, is_trusted).await?;
     }
-    let differences = if before.is_some() {
+    let mut differences: Vec<_> = if before.is_some() {
         differences(&stored, &keys).chain(changed_secrets).collect()
     } else {
         Vec::new()
     };
+    // Pruning closes the intake of an output until it has drained.
+    if differences.is_empty()
+        && before.is_some_and(|it| it.intake == Intake::Topics(Vec::new()) && it.intake != definition.intake)
+    {
+        differences.push("takes messages again".to_owned());
+    }
     let reads_client_id = definition.expressions().any(|(_, it)| it.variables.contains("client_id"));
     let removed_filters =
         before.map(|before| removed_filters(before, &definition.target)).unwrap_or_default();

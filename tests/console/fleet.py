@@ -555,7 +555,7 @@ def import_of_a_deleted_device():
     devices = "/iot-devices/v1/devices"
     call("POST", devices, {"registryId": registry["id"], "name": "pump"})
     stolen = call("POST", devices, {"registryId": registry["id"], "name": "stolen"})["response"]
-    table = "name\nnew\nstolen\n"
+    table = "name,disabled\nnew,\nstolen,true\n"
     with console(width=1366) as (browser, folder):
         # Earlier formats do not record the name of a deleted device.
         browser.wait(lambda: call("GET", "/rookery/v1/caller")["dataFormat"] >= 7, "format 7")
@@ -566,6 +566,14 @@ def import_of_a_deleted_device():
         (folder / "stock.csv").write_text(table)
         browser.named("input", "CSV file").send_keys(str(folder / "stock.csv"))
         browser.says('skipping device "stolen", because it was deleted at')
+        # A mistyped import that was deleted could not be imported again.
+        browser.says("Create again")
+        browser.click(".deletions input")
+        browser.says("2 new devices are in the file.")
+        submit(browser, "Create devices")
+        browser.says("Done: 2.")
+    names = [it["name"] for it in call("GET", f"{devices}?registryId={registry['id']}")["devices"]]
+    assert sorted(names) == ["new", "pump", "stolen"], names
     # An editor of another folder learns nothing about the registry.
     grants = [{"folderId": "other", "role": "EDITOR"}]
     token = call("POST", "/rookery/v1/tokens", {"name": "other", "grants": grants})["secret"]

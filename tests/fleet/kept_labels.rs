@@ -34,8 +34,8 @@ fn labels(site: &Site, device: &str) -> Value {
 #[test]
 fn kept_labels_stay_present_or_absent_for_yaml_csv_and_imports() {
     let site = site_after_a_sale();
-    let output = site.must("apply -f fleet.yaml --keep-labels owner,home --keep-labels plan");
-    assert_eq!(output, "1 changed; 2 are up to date\n");
+    let output = site.must("apply -f fleet.yaml --keep-labels owner,home --keep-labels plan --overwrite");
+    assert!(output.starts_with("1 changed, 2 left; 2 are up to date\n"), "{output}");
     assert_eq!(labels(&site, "lodger"), json!({"theme": "dark"}));
 
     site.write("lamps.csv", "name,label.model,label.owner\nlamp,a61,factory\n");
@@ -56,40 +56,49 @@ fn kept_labels_stay_present_or_absent_for_yaml_csv_and_imports() {
     let fleet = json!({"registries": [{"name": "homes", "devices": [{"name": "lamp", "labels": full}]}]});
     site.write("full.json", &fleet.to_string());
     let stderr = site.fails("apply -f full.json --keep-labels owner");
-    assert!(stderr.contains("labels: must have at most 64 entries (got 65)"), "{stderr}");
+    assert!(stderr.contains("labels must have at most 64 entries (got 65)"), "{stderr}");
     assert_eq!(labels(&site, "lamp")["owner"], "alice");
 }
 
 /// An unchanged file returned a sold lamp to its seller, and a removed user to a home.
 #[test]
-fn a_label_that_decides_access_changes_only_if_the_file_says_who_owns_it() {
+fn a_label_that_was_changed_outside_stays_until_the_caller_overwrites_it() {
     let site = site_after_a_sale();
-    site.write("export.yaml", &site.export());
-    let (code, _, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
-    assert_eq!(code, 1, "{stderr}");
-    for expected in [
-        "lamp: skipping \"label owner removed\", because it would change which applications",
-        "lodger: skipping \"label home: h1\", because it would change what the application",
-        "`kept_labels: [home, owner, plan]`",
-    ] {
+    let (code, stdout, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
+    assert_eq!((code, stdout.as_str()), (1, "3 skipped, 1 left; 2 are up to date\n"), "{stderr}");
+    for expected in
+        ["lamp: leaving label owner", "lodger: skipping label home (cluster: nothing, file: \"h1\")"]
+    {
         assert!(stderr.contains(expected), "{stderr}");
     }
     assert_eq!(labels(&site, "lamp"), json!({"model": "a60", "owner": "alice"}));
-    assert_eq!(labels(&site, "lodger"), json!({"theme": "dark"}), "no rule reads that label of a user");
     let plan = site.json(&["apply", "-f", "fleet.yaml", "--dry-run"]);
-    assert_eq!(plan["skipped_labels"][0], json!({"resource": "device homes/lamp", "label": "owner"}));
-
-    site.must("device add-labels lamp --labels owner=bob");
-    site.must("apply -f export.yaml");
-    assert_eq!(labels(&site, "lamp")["owner"], "bob", "an export keeps these labels");
+    assert_eq!(plan["skipped_labels"][0], json!({"resource": "device homes/lodger", "label": "home"}));
 
     let keeping = |keys: &str| site.write("keeping.yaml", &format!("{FLEET}    kept_labels: [{keys}]\n"));
     keeping("owner");
-    site.must("apply -f keeping.yaml --keep-labels home");
-    assert_eq!(labels(&site, "lamp")["owner"], "bob");
+    site.must("apply -f keeping.yaml --keep-labels home --overwrite");
+    assert_eq!(labels(&site, "lamp")["owner"], "alice");
     assert_eq!(labels(&site, "lodger"), json!({"plan": "paid", "theme": "dark"}));
-    site.apply(&keeping(""));
+    keeping("");
+    site.fails("apply -f keeping.yaml");
+    site.must("apply -f keeping.yaml --overwrite");
     assert_eq!(labels(&site, "lamp"), json!({"model": "a60"}));
     keeping("label.owner");
     assert!(site.fails("apply -f keeping.yaml").contains("kept_labels: "));
+}
+
+/// A backend can set the owner when it creates a device, which is not recorded as a change.
+#[test]
+fn a_label_that_decides_access_and_has_no_writer_counts_as_changed_outside() {
+    let site = site_after_a_sale();
+    site.must("device create fan --registry-name homes --labels owner=alice,model=a");
+    let fleet = |keys: &str| {
+        format!("registries: [{{name: homes, {keys} devices: [{{name: fan, labels: {{owner: shop}}}}]}}]")
+    };
+    site.write("fan.yaml", &fleet(""));
+    assert!(site.fails("apply -f fan.yaml").contains("it decides which applications have access"));
+    assert_eq!(labels(&site, "fan"), json!({"owner": "alice"}));
+    site.apply(&site.write("fan.yaml", &fleet("kept_labels: [],")));
+    assert_eq!(labels(&site, "fan"), json!({"owner": "shop"}));
 }

@@ -9,6 +9,7 @@ mod large_files;
 mod limits;
 mod moves;
 mod onboarding;
+mod outside;
 mod presence;
 mod prune;
 mod recipes;
@@ -20,6 +21,7 @@ mod shared_usernames;
 mod silent_after;
 mod topic_lists;
 mod topic_settings;
+mod upgrade;
 mod workers;
 
 use std::fs;
@@ -106,6 +108,15 @@ impl Site {
         let (_, said, complaint) = self.run(&[arguments, &["--format", "json"]].concat());
         serde_json::from_str(&said)
             .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {said}{complaint}"))
+    }
+
+    /// An export that does not depend on which changes were made outside a fleet file.
+    fn export_without_seen(&self) -> String {
+        self.export()
+            .lines()
+            .filter(|line| !line.starts_with("    seen: "))
+            .flat_map(|line| [line, "\n"])
+            .collect()
     }
 
     fn export(&self) -> String {

@@ -34,7 +34,7 @@ fn provisioning_keys_are_applied_exported_and_reverted() {
     assert_eq!((&factory["admit"], &factory["per_minute"]), (&json!("any"), &json!(600)));
     assert_eq!(factory["labels"], json!({"batch": "2026"}));
 
-    let (export, other) = (site.export(), Site::new());
+    let (export, other) = (site.export_without_seen(), Site::new());
     assert_eq!(
         ["mailbox:", "authorities:", "disabled:"].map(|key| export.matches(key).count()),
         [1; 3],

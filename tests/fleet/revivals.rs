@@ -1,8 +1,10 @@
 //! Fleet files that still list a device or credential after its deletion.
 
+use std::time::Duration;
+
 use rookery_harness::api::Api;
 use rookery_harness::certificates;
-use rookery_harness::runtime::run;
+use rookery_harness::runtime::{let_time_pass, run};
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::fleet::v1::fleet_object::Object;
 use rookery_proto::rookery::fleet::v1::fleet_service_client::FleetServiceClient;
@@ -47,16 +49,15 @@ fn a_deleted_device_is_skipped_until_it_is_restored_by_name() {
     let warning = "skipping device \"stolen\", because it was deleted at 2";
     let (code, _, stderr) = site.run(&["apply", "-f", "fleet.yaml", "--dry-run"]);
     assert!(code == 3 && stderr.contains(warning) && stderr.contains("will exit with 1"), "{stderr}");
-    let stderr = site.fails("apply -f fleet.yaml --no-revive");
-    assert!(stderr.contains("\"stolen\" was deleted") && stderr.contains("nothing was changed"), "{stderr}");
-    assert!(!site.export().contains("name: new"));
-
-    for summary in ["1 created; 1 is up to date\n", "nothing changes: 2 are up to date\n"] {
-        let (code, stdout, stderr) = site.run(&["apply", "-f", "fleet.yaml"]);
+    for (flags, summary) in [
+        (&["--no-revive"][..], "1 created, 2 skipped; 1 is up to date\n"),
+        (&[], "2 skipped; 2 are up to date\n"),
+    ] {
+        let (code, stdout, stderr) = site.run(&[&["apply", "-f", "fleet.yaml"], flags].concat());
         assert_eq!((code, stdout.as_str(), stderr.matches(warning).count()), (1, summary, 1), "{stderr}");
-        assert!(stderr.contains("--restore-revoked=NAME"), "{stderr}");
+        assert!(stderr.contains("--restore-revoked=shop/stolen,shop/repaired"), "{stderr}");
     }
-    site.must("apply -f fleet.yaml --dry-run");
+    assert_eq!(site.run(&["apply", "-f", "fleet.yaml", "--dry-run"]).0, 3);
 
     for name in ["", "repaird"] {
         assert!(
@@ -67,7 +68,9 @@ fn a_deleted_device_is_skipped_until_it_is_restored_by_name() {
     assert!(site.fails("apply -f fleet.yaml --restore-revoked=shop/repaired").contains(warning));
     let export = site.export();
     assert!(export.contains("name: repaired") && !export.contains("name: stolen"), "{export}");
-    site.must("apply -f fleet.yaml --restore-revoked");
+    run(let_time_pass(Duration::from_secs(3)));
+    assert!(site.fails("apply -f fleet.yaml --restore-revoked --deleted-within 1s").contains(warning));
+    site.must("apply -f fleet.yaml --restore-revoked --deleted-within 1h");
     assert_eq!(site.must("apply -f fleet.yaml --no-revive"), "nothing changes: 4 are up to date\n");
 }
 
@@ -155,7 +158,7 @@ fn a_recreated_fleet_with_a_ca_gets_its_certificates_back() {
 }
 
 #[test]
-fn no_revive_in_the_api_checks_the_last_request_before_it_applies_the_first() {
+fn no_revive_in_the_api_skips_a_deleted_device_and_applies_the_rest() {
     let site = site_with("registries: [{id: shop, devices: [{name: stolen}]}]\n");
     site.must("device delete stolen --yes");
     let apply = |no_revive: bool, names: Vec<String>| {
@@ -184,12 +187,10 @@ fn no_revive_in_the_api_checks_the_last_request_before_it_applies_the_first() {
     // More objects than the server applies concurrently.
     let names = (0..300).map(|number| format!("pump-{number}")).chain(["stolen".to_owned()]);
     let (responses, code) = apply(true, names.collect());
-    assert_eq!((code, responses.len()), (Code::FailedPrecondition, 1), "{responses:?}");
-    assert_eq!((responses[0].number, responses[0].field.as_str()), (301, "no_revive"));
-    assert!(!site.export().contains("pump-"));
+    let skipped: Vec<_> = responses.iter().filter(|it| it.revivals.iter().any(|it| it.is_skipped)).collect();
+    assert_eq!((code, responses.len(), skipped.len(), skipped[0].number), (Code::Ok, 301, 1, 301));
+    assert_eq!(site.export().matches("pump-").count(), 300);
 
-    assert_eq!(apply(true, vec!["pump-0".to_owned()]).1, Code::Ok);
-    assert!(site.export().contains("pump-0"));
     let (responses, _) = apply(false, vec!["stolen".to_owned()]);
     assert!(responses[0].revivals[0].is_skipped && !site.export().contains("stolen"), "{responses:?}");
 }

@@ -55,7 +55,7 @@ fn settings_of_sessions_are_applied_changed_and_exported() {
     site.json(&["broker", "create", "lab", "--session-expiry", "0"]);
 
     // A new registry keeps sessions, so an export must say that one does not.
-    let (export, other) = (site.export(), Site::new());
+    let (export, other) = (site.export_without_seen(), Site::new());
     assert_eq!(export.matches("session_expiry: 0\n").count(), 3, "{export}");
     other.apply(&other.write("export.yaml", &export));
     assert_eq!(other.export(), export);

@@ -2380,6 +2380,9 @@ pub struct ParseCsvRequest {
     /// Drops the file's IDs, so that the devices get generated ones. A device without a name is named after its old ID.
     #[prost(bool, tag = "360")]
     pub new_ids: bool,
+    /// Values of `CsvDeletion.minute`. The devices and certificates that were deleted then are not omitted.
+    #[prost(uint32, repeated, tag = "410")]
+    pub restored_minutes: ::prost::alloc::vec::Vec<u32>,
 }
 impl ::prost::Name for ParseCsvRequest {
     const NAME: &'static str = "ParseCsvRequest";
@@ -2409,6 +2412,9 @@ pub struct ParseCsvResponse {
     /// Whether some errors are IDs that are taken, which `new_ids` avoids.
     #[prost(bool, tag = "360")]
     pub has_taken_ids: bool,
+    /// The deletions that the rows would undo, latest first.
+    #[prost(message, repeated, tag = "410")]
+    pub deletions: ::prost::alloc::vec::Vec<CsvDeletion>,
 }
 impl ::prost::Name for ParseCsvResponse {
     const NAME: &'static str = "ParseCsvResponse";
@@ -2418,6 +2424,28 @@ impl ::prost::Name for ParseCsvResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.ParseCsvResponse".into()
+    }
+}
+/// The rows whose device or certificate was deleted within one minute.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CsvDeletion {
+    /// In minutes since 1970; 0 if unknown.
+    #[prost(uint32, tag = "1")]
+    pub minute: u32,
+    /// The names of the tokens that deleted them, while the operation history has those.
+    #[prost(string, repeated, tag = "2")]
+    pub deleted_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "3")]
+    pub rows: u32,
+}
+impl ::prost::Name for CsvDeletion {
+    const NAME: &'static str = "CsvDeletion";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CsvDeletion".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CsvDeletion".into()
     }
 }
 /// One row of a file.

@@ -902,6 +902,18 @@ pub struct ApplyRequest {
     /// As `ApplyOptions.restore_revoked`, for this object only.
     #[prost(bool, tag = "321")]
     pub restore_revoked: bool,
+    /// As `ApplyOptions.overwrite`, for this object only. Also enables a device or registry that was disabled outside.
+    #[prost(bool, tag = "410")]
+    pub overwrite: bool,
+    /// States that the object's passwords have new values, so that they are not taken for deleted or pruned ones.
+    #[prost(bool, tag = "411")]
+    pub new_passwords: bool,
+    /// For a device without `disabled`: enables it only if a fleet file has disabled it, and otherwise reports a skip.
+    #[prost(bool, tag = "412")]
+    pub enables: bool,
+    /// For a registry or broker of an import: the name of the source, which then stands for `ApplyOptions.file_name`.
+    #[prost(string, optional, tag = "413")]
+    pub source: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ApplyRequest {
     const NAME: &'static str = "ApplyRequest";
@@ -943,7 +955,8 @@ pub struct ApplyOptions {
     pub dry_run: bool,
     /// Removes credentials that an object does not list. After the last object, also removes the unlisted devices and
     /// outputs of each listed registry or broker. See `ApplyRequest.prune_scope`. Provisioned devices and certificates are
-    /// kept. Fails with FAILED_PRECONDITION if an output to remove still holds messages.
+    /// kept, and so are the objects of unrelated files. With `file_name`, also takes back what that file stated before.
+    /// An output stops taking messages, and is removed once it is empty.
     #[prost(bool, tag = "2")]
     pub prune: bool,
     /// The maximum number of devices, outputs and credentials to remove. Exceeding it fails the call with
@@ -953,19 +966,29 @@ pub struct ApplyOptions {
     /// The default folder for registries and brokers.
     #[prost(string, tag = "4")]
     pub folder_id: ::prost::alloc::string::String,
-    /// Allows a lower session expiry or queue limit that deletes queued messages. Otherwise such an object is rejected.
+    /// Allows a lower session expiry or queue limit that deletes queued messages. Otherwise those settings are skipped.
     #[prost(bool, tag = "340")]
     pub discard: bool,
-    /// Rejects each object that lists a deleted or pruned device or credential, with the `field` `no_revive`. Except in a
-    /// dry run, the server first reads and checks all objects, up to 32 MiB. If it rejects one, it changes nothing and
-    /// fails the call with FAILED_PRECONDITION.
+    /// As `discard`, for the registries, brokers and outputs with these IDs or names. An output is also `OWNER/NAME`.
+    /// `prune` removes a named output with its messages, and a named alarm rule with its alarms.
+    #[prost(string, repeated, tag = "410")]
+    pub discard_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The base name of the fleet file, up to 255 bytes. Without it, `prune` takes back no key and spares no other file.
+    #[prost(string, tag = "411")]
+    pub file_name: ::prost::alloc::string::String,
+    /// Overwrites the values that were changed outside a fleet file, instead of skipping them. Restores no deletion.
+    #[prost(bool, tag = "412")]
+    pub overwrite: bool,
+    /// If not 0, `restore_revoked` restores only what was deleted within this many seconds.
+    #[prost(uint32, tag = "413")]
+    pub deleted_within_s: u32,
+    /// Skips pruned devices and credentials like deleted ones.
     #[prost(bool, tag = "50")]
     pub no_revive: bool,
-    /// With `no_revive`: a dry run of the same objects has just passed, so the server applies each object as it arrives,
-    /// without a limit on their total size. It still rejects an object that was deleted after the dry run.
+    /// Has no effect.
     #[prost(bool, tag = "51")]
     pub passed_dry_run: bool,
-    /// Adds the devices and credentials that were deleted, instead of skipping them.
+    /// Adds what was deleted outside a fleet file, instead of skipping it.
     #[prost(bool, tag = "52")]
     pub restore_revoked: bool,
     /// Up to 64 label keys. On existing devices, these labels stay as they are, whether present or absent.
@@ -1028,8 +1051,8 @@ impl ::prost::Name for FleetObject {
         "type.googleapis.com/rookery.fleet.v1.FleetObject".into()
     }
 }
-/// A part of the revocations that concern a registry. `Apply` stores them only if it creates the registry or adds a CA
-/// to it, and then requires the global ADMIN role. Binary values are in lower-case hex, and times in RFC 3339 format.
+/// A part of the revocations that concern a registry. `Apply` stores those that are not in force, which requires the
+/// global ADMIN role. Binary values are in lower-case hex, and times in RFC 3339 format.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Revocations {
     /// The digests of removed device certificates, which no CA of the registry provisions again.
@@ -1210,12 +1233,16 @@ pub struct Registry {
     #[prost(message, optional, tag = "21")]
     pub authorities: ::core::option::Option<AuthorityList>,
     /// The labels that existing devices of this call keep, in addition to `ApplyOptions.keep_labels`. If neither is given,
-    /// changes of labels that decide access are skipped. An export lists those labels.
+    /// changes of labels that decide access and have no known writer are skipped.
     #[prost(message, optional, tag = "320")]
     pub kept_labels: ::core::option::Option<LabelKeys>,
     /// Keeps `prune` from removing passwords of the registry and its devices. An export `without_passwords` sets this.
     #[prost(bool, tag = "321")]
     pub omits_passwords: bool,
+    /// An opaque mark that an export sets. On the same cluster, the entry may overwrite the outside changes that the
+    /// export contains. It also covers the devices, outputs, issuers and authenticators that follow.
+    #[prost(string, tag = "410")]
+    pub seen: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Registry {
     const NAME: &'static str = "Registry";
@@ -1360,6 +1387,10 @@ pub struct Broker {
     pub device_queue: ::core::option::Option<QueueLimits>,
     #[prost(message, optional, tag = "16")]
     pub backend_queue: ::core::option::Option<QueueLimits>,
+    /// An opaque mark that an export sets. On the same cluster, the entry may overwrite the outside changes that the
+    /// export contains. It also covers the devices, outputs, issuers and authenticators that follow.
+    #[prost(string, tag = "410")]
+    pub seen: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Broker {
     const NAME: &'static str = "Broker";
@@ -1517,10 +1548,16 @@ pub struct ApplyResponse {
     /// The deleted devices and credentials that the object lists. Treat a skipped one as a failure.
     #[prost(message, repeated, tag = "50")]
     pub revivals: ::prost::alloc::vec::Vec<Revival>,
-    /// The keys of the labels that were not changed, because they decide access. `permission_warnings` describes each.
-    /// Treat this as a failure.
+    /// The keys of the labels in `unapplied` that were skipped.
     #[prost(string, repeated, tag = "320")]
     pub skipped_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The parts in which the cluster still differs from the object. With `number` 0, `name` and `removed_kind` or
+    /// `is_output` describe an object that `prune` has not removed.
+    #[prost(message, repeated, tag = "410")]
+    pub unapplied: ::prost::alloc::vec::Vec<UnappliedPart>,
+    /// Whether the object changes what the cluster knows about the file. Send it in the real run even if it is unchanged.
+    #[prost(bool, tag = "411")]
+    pub records_writers: bool,
 }
 /// Nested message and enum types in `ApplyResponse`.
 pub mod apply_response {
@@ -1581,6 +1618,102 @@ impl ::prost::Name for ApplyResponse {
         "type.googleapis.com/rookery.fleet.v1.ApplyResponse".into()
     }
 }
+/// A difference between a fleet file and the cluster that `Apply` has not resolved. Contains no secret.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnappliedPart {
+    /// Such as `label site`. Empty for the whole object.
+    #[prost(string, tag = "1")]
+    pub part: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub file_value: ::core::option::Option<::prost::alloc::string::String>,
+    /// The value in the cluster.
+    #[prost(string, optional, tag = "3")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent if the time is unknown.
+    #[prost(message, optional, tag = "4")]
+    pub changed_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// `outside`, the name of another file, or empty if unknown.
+    #[prost(string, tag = "5")]
+    pub writer: ::prost::alloc::string::String,
+    #[prost(enumeration = "unapplied_part::Remedy", tag = "6")]
+    pub remedy: i32,
+    /// The warning, in English.
+    #[prost(string, tag = "7")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `UnappliedPart`.
+pub mod unapplied_part {
+    /// What makes `Apply` carry out a skipped change.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Remedy {
+        /// The part is left on purpose, which is no failure. With any other value, it is skipped.
+        Unspecified = 0,
+        Overwrite = 1,
+        RestoreRevoked = 2,
+        /// `restore_revoked` for the same device, or `new_passwords` for its replacement.
+        RestoreRevokedOrNewPasswords = 3,
+        NewPasswords = 4,
+        Discard = 5,
+        GlobalAdmin = 6,
+        /// `text` says what is in the way.
+        Other = 7,
+    }
+    impl Remedy {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REMEDY_UNSPECIFIED",
+                Self::Overwrite => "OVERWRITE",
+                Self::RestoreRevoked => "RESTORE_REVOKED",
+                Self::RestoreRevokedOrNewPasswords => "RESTORE_REVOKED_OR_NEW_PASSWORDS",
+                Self::NewPasswords => "NEW_PASSWORDS",
+                Self::Discard => "DISCARD",
+                Self::GlobalAdmin => "GLOBAL_ADMIN",
+                Self::Other => "OTHER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REMEDY_UNSPECIFIED" => Some(Self::Unspecified),
+                "OVERWRITE" => Some(Self::Overwrite),
+                "RESTORE_REVOKED" => Some(Self::RestoreRevoked),
+                "RESTORE_REVOKED_OR_NEW_PASSWORDS" => {
+                    Some(Self::RestoreRevokedOrNewPasswords)
+                }
+                "NEW_PASSWORDS" => Some(Self::NewPasswords),
+                "DISCARD" => Some(Self::Discard),
+                "GLOBAL_ADMIN" => Some(Self::GlobalAdmin),
+                "OTHER" => Some(Self::Other),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for UnappliedPart {
+    const NAME: &'static str = "UnappliedPart";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.UnappliedPart".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.UnappliedPart".into()
+    }
+}
 /// A device or credential that an object lists, although it was deleted from the same folder.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revival {
@@ -1603,6 +1736,9 @@ pub struct Revival {
     /// Whether it comes back because `prune` removed it, or because its registry or broker was deleted.
     #[prost(bool, tag = "6")]
     pub is_pruned: bool,
+    /// The name of the token that deleted it, while the operation history has that.
+    #[prost(string, tag = "410")]
+    pub deleted_by: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Revival {
     const NAME: &'static str = "Revival";

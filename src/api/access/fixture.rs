@@ -43,6 +43,7 @@ pub fn fleet() -> Catalog {
             labels: Default::default(),
             topic_aliases: Default::default(),
             is_disabled: false,
+            file: rookery_engine::domain::catalog::FileId::NONE,
             device_type: DeviceType::Device,
         };
         let broker = Broker { id: BrokerId::new(format!("b{number}")), attributes, retained: true };

@@ -9,7 +9,7 @@ use rookery_engine::domain::catalog::{
 };
 use rookery_engine::domain::credential::{Certificate, CertificateDigest, Fingerprint, Password};
 use rookery_engine::domain::id::{self, FolderId, PasswordId, RegistryId};
-use rookery_engine::domain::labels::{LABELS_MAX, Labels};
+use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::log_options::{LogDestination, LogLevel, LogOptions};
 use rookery_engine::domain::name::{NAME_CHARACTERS_MAX, check_description, check_name};
 use rookery_engine::domain::refused_publish::RefusedPublish;
@@ -363,7 +363,7 @@ pub fn registry_to_pb(
     registry: &Registry,
     rules: &[Rule],
     authorities: Vec<Entry>,
-    access_labels: Vec<String>,
+    seen: String,
     omits_passwords: bool,
     credentials: Credentials,
 ) -> pb::FleetObject {
@@ -392,10 +392,8 @@ pub fn registry_to_pb(
             .reject_expired_certificates
             .then_some(registry.attributes.sessions.disconnect_expired_certificates),
         omits_passwords,
-        // Without the key, `apply` keeps these labels too.
-        kept_labels: (1..=LABELS_MAX)
-            .contains(&access_labels.len())
-            .then_some(pb::LabelKeys { keys: access_labels }),
+        kept_labels: None,
+        seen,
         private_monitoring: Some(registry.attributes.sessions.topics.private_monitoring),
         strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
@@ -431,7 +429,7 @@ pub fn device_to_pb(device: &Device, credentials: Credentials) -> pb::FleetObjec
 }
 
 /// Converts a broker for a fleet file.
-pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObject {
+pub fn broker_to_pb(broker: &Broker, seen: String, credentials: Credentials) -> pb::FleetObject {
     let (certificates, passwords) = credentials;
     let broker = pb::Broker {
         id: broker.id.to_string(),
@@ -448,6 +446,7 @@ pub fn broker_to_pb(broker: &Broker, credentials: Credentials) -> pb::FleetObjec
         device_queue: Some(limits_to_pb(broker.attributes.sessions.device_queue)),
         backend_queue: Some(limits_to_pb(broker.attributes.sessions.backend_queue)),
         retained: Some(broker.retained),
+        seen,
     };
     pb::FleetObject { object: Some(Object::Broker(broker)) }
 }

@@ -4,6 +4,7 @@ use rookery_engine::domain::catalog::{
     Catalog, Change, CreateDevice, Device, Owner, PageRequest, Resource, UpdateDevice,
 };
 use rookery_engine::domain::id::{DeviceId, FolderId, RegistryId};
+use rookery_engine::store::Feature;
 use rookery_proto::yandex::cloud::iot::devices::v1::{self as pb, device_service_server::DeviceService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -105,11 +106,14 @@ impl DeviceService for DeviceApi {
     async fn create(&self, request: Request<pb::CreateDeviceRequest>) -> Result<Response<Operation>, Status> {
         let id = DeviceId::new(new_resource_id(request.metadata())?);
         let device_type = new_device_type(request.metadata())?;
+        let is_disabled = request.metadata().get("device-disabled").is_some_and(|it| it == "true")
+            && self.backend.catalog.supports(Feature::DISABLED_CREATION);
         let (call, request) = accept(request)?;
         let labels = labels(&request.labels).map_err(ApiError::from)?;
         let texts = request.certificates.iter().map(|certificate| certificate.certificate_data.as_str());
         let credentials = self.backend.new_credentials(&call, texts, request.password).await?;
-        let change = Change::CreateDevice(CreateDevice {
+        let create = if is_disabled { Change::CreateDisabledDevice } else { Change::CreateDevice };
+        let change = create(CreateDevice {
             id,
             device_type,
             registry_id: RegistryId::new(request.registry_id),

@@ -1,11 +1,12 @@
 //! `rookery.devices.v1.ImportService`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, CreateDevice, Mutation, NewCertificate, NewCredentials, Put, PutAttributes,
-    PutCredentials, PutEntity, RegistryReference, Rejection, Revived,
+    Catalog, Change, Command, CreateDevice, MergeOptions, Mutation, NewCertificate, NewCredentials, Put,
+    PutAttributes, PutCredentials, PutEntity, RegistryReference, Rejection, Revived,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, OperationId, RegistryId};
@@ -23,7 +24,7 @@ use crate::api::convert::attributes::topic_aliases;
 use crate::api::credential::read_certificate;
 use crate::api::device_csv;
 use crate::api::error::ApiError;
-use crate::api::revivals::RemovedItems;
+use crate::api::revivals;
 use crate::api::validate::FieldViolation;
 
 /// Files that a node parses at once. Further calls are rejected, because each would hold its file while it waits.
@@ -66,7 +67,7 @@ impl ImportService for ImportApi {
             }
             if let Some(registry) = registry {
                 skip_existing(&mut parsed, &registry, &catalog);
-                skip_deleted(&mut parsed, &registry, &catalog);
+                skip_deleted(&mut parsed, &registry, &catalog, &request.restored_minutes);
                 try_creating(&mut parsed, &registry, catalog);
             }
             parsed
@@ -125,22 +126,42 @@ fn certificates_of(device: &pb::CsvDevice) -> Vec<NewCertificate> {
     read_certificate("certificate_pem", &device.certificate_pem).into_iter().collect()
 }
 
-/// Removes deleted devices and certificates, and warns about them and about pruned ones. These warnings come first,
-/// because the console shows only the first few.
-fn skip_deleted(parsed: &mut pb::ParseCsvResponse, registry: &RegistryId, catalog: &Catalog) {
-    let mut warnings = Vec::new();
+/// Removes deleted devices and certificates, unless they were deleted in one of `restored_minutes`. Warns about them
+/// and about pruned ones. These warnings come first, because the console shows only the first few.
+fn skip_deleted(
+    parsed: &mut pb::ParseCsvResponse,
+    registry: &RegistryId,
+    catalog: &Catalog,
+    restored_minutes: &[u32],
+) {
+    let (mut warnings, mut deletions) = (Vec::new(), BTreeMap::<u32, pb::CsvDeletion>::new());
     parsed.devices.retain_mut(|device| {
-        let put = put_of(device, registry);
-        let removed = RemovedItems::of(catalog, &put, put.at, &[]);
-        if !removed.deleted.is_empty() {
-            device.certificate_pem.clear();
+        let (put, mut is_kept) = (put_of(device, registry), true);
+        let has_outdated_certificate = super::fleet::may_be_outdated(&put, catalog);
+        let options =
+            MergeOptions { started_at: put.at, has_outdated_certificate, ..MergeOptions::default() };
+        for mut removal in catalog.listed_removals(&put, &options) {
+            let minute = removal.at.map_or(0, |at| u32::try_from(at.seconds() / 60).unwrap_or(u32::MAX));
+            removal.is_skipped &= !restored_minutes.contains(&minute);
+            let revival = revivals::describe(catalog, &put, &removal);
+            if !removal.is_pruned {
+                let group = deletions
+                    .entry(minute)
+                    .or_insert_with(|| pb::CsvDeletion { minute, ..Default::default() });
+                group.rows += 1;
+                if !revival.deleted_by.is_empty() && !group.deleted_by.contains(&revival.deleted_by) {
+                    group.deleted_by.push(revival.deleted_by);
+                }
+            }
+            if removal.is_skipped {
+                device.certificate_pem.clear();
+                is_kept &= removal.item != Revived::Device;
+            }
+            warnings.push(pb::CsvMessage { line: device.line, text: revival.text });
         }
-        let line = device.line;
-        warnings.extend(
-            removed.describe(&put, true).into_iter().map(|it| pb::CsvMessage { line, text: it.text }),
-        );
-        !removed.is_deleted(&Revived::Device)
+        is_kept
     });
+    parsed.deletions = deletions.into_values().rev().collect();
     warnings.append(&mut parsed.warnings);
     parsed.warnings = warnings;
 }

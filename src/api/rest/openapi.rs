@@ -452,6 +452,7 @@ mod tests {
         let all = [
             "Resource-Id",
             "Device-Type",
+            "Device-Disabled",
             "Idempotency-Key",
             "Extended-Names",
             "Generated-Password",

@@ -28,7 +28,7 @@ struct RequestHeader {
     applies_to: fn(&MethodDescriptor) -> bool,
 }
 
-const REQUEST_HEADERS: [RequestHeader; 7] = [
+const REQUEST_HEADERS: [RequestHeader; 8] = [
     RequestHeader {
         name: "Resource-Id",
         kind: "string",
@@ -40,6 +40,12 @@ const REQUEST_HEADERS: [RequestHeader; 7] = [
         name: "Device-Type",
         kind: "string",
         description: "The type of the new device: `device` (the default), `user` or `service`.",
+        applies_to: |method| method.full_name() == "yandex.cloud.iot.devices.v1.DeviceService.Create",
+    },
+    RequestHeader {
+        name: "Device-Disabled",
+        kind: "boolean",
+        description: "The new device is disabled from its creation.",
         applies_to: |method| method.full_name() == "yandex.cloud.iot.devices.v1.DeviceService.Create",
     },
     RequestHeader {

@@ -11,8 +11,8 @@ use super::text::TextArguments;
 /// Create or update resources from a fleet file
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Resources that the file does not mention are left unchanged. The whole file is validated before
-any change is made. Applying is idempotent, so you can safely repeat an interrupted run.
+What somebody changed or deleted outside a fleet file is skipped and reported, and the rest is
+applied. The whole file is validated before any change is made. You can safely repeat a run.
 Example (see docs/devices/fleet-files.md):
 
   registries:
@@ -20,7 +20,7 @@ Example (see docs/devices/fleet-files.md):
       devices:
         - {name: pump-1, certificates: [{file: certs/pump-1.pem}]}
 
-Exit codes: 0 success, 1 errors or skipped changes, 3 if --dry-run found changes.")]
+Exit codes: 0 success, 1 errors or skipped changes, 3 if --dry-run would change or skip anything.")]
 pub struct ApplyArguments {
     /// Fleet file (YAML or JSON), a directory of *.yaml files, or - for standard input
     #[arg(short = 'f', long, value_name = "PATH")]
@@ -28,27 +28,40 @@ pub struct ApplyArguments {
     /// Show the plan without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Also delete the devices, outputs, credentials, issuers and authenticators that the file omits. Affects only
-    /// kinds whose key the file has, such as `devices: []`, and the credentials of listed devices
+    /// Also delete the unlisted devices, outputs, credentials, issuers and authenticators of each kind whose key the
+    /// file has, and take back the keys that this file stated before and now omits
     #[arg(long)]
     pub prune: bool,
     /// Change nothing if --prune would delete more than this many devices, outputs and credentials
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub deletions_max: u32,
-    /// Change nothing if the file lists a deleted or pruned device or credential
+    /// Also skip the devices and credentials that --prune has removed
     #[arg(long)]
     pub no_revive: bool,
-    /// Bring back the deleted devices and credentials that the file lists: all, or those of the named objects (ID, NAME
-    /// or REGISTRY/NAME) [default: skip them]
+    /// Bring back what was deleted outside a fleet file: for the named objects (ID, NAME or REGISTRY/NAME), or for all.
+    /// Name the registry for its rules and CAs [default: skip it]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, require_equals = true)]
     #[arg(value_parser = NonEmptyStringValueParser::new(), conflicts_with = "no_revive")]
     pub restore_revoked: Option<Vec<String>>,
-    /// Leave these labels of existing devices as they are, in addition to `kept_labels`. The file sets all others
+    /// Limit --restore-revoked to what was deleted within this time, such as 2h
+    #[arg(long, value_name = "DURATION", requires = "restore_revoked", value_parser = crate::period::lifetime)]
+    pub deleted_within: Option<u32>,
+    /// Overwrite the values that were changed outside a fleet file: of the named objects, or of all. Enables a disabled
+    /// device or registry only if it is named [default: skip them]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, require_equals = true)]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub overwrite: Option<Vec<String>>,
+    /// Treat the listed passwords of these objects as new, even if deleted or pruned ones had the same names
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    pub new_passwords: Vec<String>,
+    /// Leave these labels of existing devices as they are, in addition to `kept_labels`
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = label_key)]
     pub keep_labels: Vec<String>,
-    /// Allow a lower session expiry or queue limit that deletes queued messages
-    #[arg(long)]
-    pub discard: bool,
+    /// Allow a lower session expiry or queue limit that deletes queued messages: of the named objects, or of all.
+    /// --prune deletes a named output with its messages, and a named alarm rule with its alarms
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, require_equals = true)]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub discard: Option<Vec<String>>,
     /// CSV file to append generated passwords to (`generate: true`); readable only by its owner
     #[arg(long, value_name = "PATH")]
     pub secrets_out: Option<PathBuf>,

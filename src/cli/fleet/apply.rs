@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use pb::apply_response::Change;
 use pb::fleet_object::Object as Message;
+use rookery_engine::store::features::{FORMAT_12, Feature};
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use super::read::{self, FleetFile, Object};
 use super::results::{self, ApplyResults, Supplement};
-use super::{imported, imported_topics, report, revivals, secrets};
+use super::{imported, imported_topics, names, report, secrets};
 use crate::arguments::fleet::ApplyArguments;
 use crate::client::folder::DEFAULT_FOLDER;
 use crate::commands::CommandContext;
@@ -37,10 +38,16 @@ impl CommandContext {
                 }
             }
         }
-        let restored = arguments.restore_revoked.as_deref();
         if fleet.errors.count() == 0 {
             super::folders::check(&mut self.client, &fleet.objects).await?;
-            revivals::select_restored(&mut fleet.objects, restored.unwrap_or_default())?;
+            names::mark(&mut fleet.objects, arguments)?;
+        }
+        if arguments.deleted_within.is_some() {
+            // An older server would ignore the limit, and restore everything.
+            Box::pin(
+                self.client.require_feature(Feature::since(FORMAT_12, "limits such as --deleted-within")),
+            )
+            .await?;
         }
         let replaced = imported::compare(&mut self.client, &mut fleet, arguments.prune).await?;
         let objects = Arc::new(std::mem::take(&mut fleet.objects));
@@ -49,19 +56,7 @@ impl CommandContext {
             Err(_) if fleet.errors.count() > 0 => DEFAULT_FOLDER.to_owned(),
             outcome => outcome?,
         };
-        let options = pb::ApplyOptions {
-            dry_run: true,
-            prune: arguments.prune,
-            deletions_max: arguments.deletions_max,
-            folder_id,
-            no_revive: arguments.no_revive,
-            passed_dry_run: false,
-            restore_revoked: restored.is_some_and(<[String]>::is_empty),
-            keep_labels: arguments.keep_labels.clone(),
-            discard: arguments.discard,
-            lists_all_issuers: fleet.lists_issuers,
-            lists_all_authenticators: fleet.lists_authenticators,
-        };
+        let options = dry_run_options(arguments, &fleet, folder_id);
         let (mut planned, passwords) = self.plan(&mut fleet, &objects, options.clone()).await?;
         replaced.add_to(&mut planned);
         let ended = planned.ended.take();
@@ -75,28 +70,27 @@ impl CommandContext {
         Box::pin(super::folders::check_identities(self, &objects, &planned.changes)).await?;
         if arguments.dry_run {
             // No failure, or a pipeline would stop before it applies the file's revocations.
-            if let Some(what) = planned.findings.skipped() {
+            let skipped = planned.findings.skipped(&objects);
+            if let Some(what) = &skipped {
                 note(&format!("warning: apply will exit with 1, because it skips {what}"));
             }
-            return Ok(if planned.changes.is_empty() {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::from(WOULD_CHANGE)
-            });
+            let is_current = planned.changes.is_empty() && skipped.is_none();
+            return Ok(if is_current { ExitCode::SUCCESS } else { ExitCode::from(WOULD_CHANGE) });
         }
-        if planned.changes.is_empty() {
+        // A dry run does not close the intake of an output that cannot be removed yet.
+        if planned.changes.is_empty() && planned.recording.is_empty() && !planned.findings.skips_a_removal() {
             report::summary(self.format, &planned, planned.unchanged, &fleet.errors)?;
-            return planned.findings.check().map(|()| ExitCode::SUCCESS);
+            return planned.findings.check(&objects).map(|()| ExitCode::SUCCESS);
         }
-        if self.needs_approval() && (arguments.prune || planned.count(Change::Create) < planned.changes.len())
-        {
+        let removes = arguments.prune && (!planned.changes.is_empty() || planned.findings.skips_a_removal());
+        if self.needs_approval() && (removes || planned.count(Change::Create) < planned.changes.len()) {
             self.approve(&report::extent(&planned, &objects)).await?;
         }
         let supplement = prepare(arguments, &objects, &planned, &passwords)?;
         let order = changed(&objects, &planned, arguments.prune);
         let mut findings = std::mem::take(&mut planned.findings);
         drop(planned);
-        let options = pb::ApplyOptions { dry_run: false, passed_dry_run: true, ..options };
+        let options = pb::ApplyOptions { dry_run: false, ..options };
         let made = results::call(&mut self.client, &mut fleet, &objects, order, options, supplement);
         let mut made = made.await?;
         findings.merge(std::mem::take(&mut made.findings), &objects, &fleet.errors);
@@ -106,7 +100,7 @@ impl CommandContext {
             replaced.remove(&mut self.client).await?;
             replaced.add_to(&mut made);
         }
-        self.finish(&fleet, &mut made, objects.len())
+        self.finish(&fleet, &mut made, &objects)
     }
 
     /// Performs the dry run, and returns the plan and the new passwords. Runs even if the file has errors, so that
@@ -139,7 +133,13 @@ impl CommandContext {
         Ok((planned?, passwords))
     }
 
-    fn finish(&self, fleet: &FleetFile, made: &mut ApplyResults, all: usize) -> Result<ExitCode, CliError> {
+    fn finish(
+        &self,
+        fleet: &FleetFile,
+        made: &mut ApplyResults,
+        objects: &[Object],
+    ) -> Result<ExitCode, CliError> {
+        let all = objects.len();
         let changed = made.count(Change::Create) + made.count(Change::Update);
         let refused = fleet.errors.count();
         if let Some(ended) = made.ended.take() {
@@ -152,9 +152,9 @@ impl CommandContext {
                 format!("{refused} refused after passing the dry run: the fleet was changed concurrently");
             return Err(CliError::NotDone(text));
         }
-        let unchanged = all.saturating_sub(changed + made.findings.skipped_devices());
+        let unchanged = all.saturating_sub(changed + made.skipped_without_change());
         report::summary(self.format, made, unchanged, &fleet.errors)?;
-        made.findings.check()?;
+        made.findings.check(objects)?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -166,6 +166,34 @@ impl CommandContext {
         report::errors(self.format, &ApplyResults::default(), &fleet.errors)?;
         let noun = if count == 1 { "error" } else { "errors" };
         Err(CliError::NotDone(format!("{count} {noun}; nothing was changed")))
+    }
+}
+
+fn dry_run_options(arguments: &ApplyArguments, fleet: &FleetFile, folder_id: String) -> pb::ApplyOptions {
+    let is_bare = |names: &Option<Vec<String>>| names.as_ref().is_some_and(Vec::is_empty);
+    // The name of `.` is that of the directory. A link keeps its own name.
+    let path = &arguments.file;
+    let name = path
+        .file_name()
+        .map(ToOwned::to_owned)
+        .or_else(|| Some(path.canonicalize().ok()?.file_name()?.to_owned()));
+    pb::ApplyOptions {
+        dry_run: true,
+        prune: arguments.prune,
+        deletions_max: arguments.deletions_max,
+        folder_id,
+        file_name: name.map(|it| it.to_string_lossy().into_owned()).unwrap_or_default(),
+        no_revive: arguments.no_revive,
+        // The previous release would otherwise buffer all objects for `no_revive`.
+        passed_dry_run: true,
+        restore_revoked: is_bare(&arguments.restore_revoked),
+        deleted_within_s: arguments.deleted_within.unwrap_or_default(),
+        overwrite: is_bare(&arguments.overwrite),
+        keep_labels: arguments.keep_labels.clone(),
+        discard: is_bare(&arguments.discard),
+        discard_names: arguments.discard.clone().unwrap_or_default(),
+        lists_all_issuers: fleet.lists_issuers,
+        lists_all_authenticators: fleet.lists_authenticators,
     }
 }
 
@@ -191,11 +219,15 @@ fn prepare(
     Ok(Supplement { hashes, new_ids })
 }
 
-/// Selects the objects for the real run: all changed objects, and every registry and broker, because devices and
-/// outputs belong to the preceding one in the stream. Pruning needs all objects.
+/// Selects the objects for the real run: those that change or record anything, and every registry and broker, because
+/// devices and outputs belong to the preceding one in the stream. Pruning needs all objects.
 fn changed(objects: &[Object], planned: &ApplyResults, is_prune: bool) -> Vec<usize> {
-    let differs: std::collections::HashSet<usize> =
-        planned.changes.iter().filter_map(|answer| answer.object).collect();
+    let differs: std::collections::HashSet<usize> = planned
+        .changes
+        .iter()
+        .filter_map(|answer| answer.object)
+        .chain(planned.recording.iter().copied())
+        .collect();
     let is_sent = |index: &usize| {
         let is_owner =
             matches!(objects[*index].message.other(), Some(Message::Registry(_) | Message::Broker(_)));

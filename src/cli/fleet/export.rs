@@ -259,8 +259,7 @@ fn registry_value(registry: pb::Registry) -> Value {
     ];
     fields.extend(sessions(registry.session_expiry_s, registry.device_queue, registry.backend_queue));
     fields.extend(registry_fields(&settings, Spelling::Snake).into_iter().map(Some));
-    let kept_labels = registry.kept_labels.map(|it| it.keys.into_iter().map(Value::Text).collect());
-    fields.push(kept_labels.map(|keys| ("kept_labels".to_owned(), Value::List(keys))));
+    fields.push(text("seen", registry.seen));
     fields.push(registry.omits_passwords.then(|| ("omits_passwords".to_owned(), Value::Bool(true))));
     fields.push(registry.rules.map(rules));
     fields.push(registry.authorities.and_then(authorities));
@@ -297,6 +296,7 @@ fn broker_value(broker: pb::Broker) -> Value {
         broker.retained.filter(|retained| !retained).map(|_| ("retained".to_owned(), Value::Bool(false))),
     ];
     fields.extend(sessions(broker.session_expiry_s, broker.device_queue, broker.backend_queue));
+    fields.push(text("seen", broker.seen));
     fields.extend(credentials(broker.certificates, broker.passwords));
     Value::Object(fields.into_iter().flatten().collect())
 }

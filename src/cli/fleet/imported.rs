@@ -55,8 +55,11 @@ pub(super) async fn compare(
 ) -> Result<ReplacedPasswords, CliError> {
     let mut replaced = ReplacedPasswords::default();
     let mut folders: HashMap<String, StoredFolder> = HashMap::new();
-    let mut spared = Vec::new();
     for (position, source) in std::mem::take(&mut fleet.sources) {
+        // The server prunes the devices whose label has exactly this name, which a partial list must not cause.
+        let suffix =
+            if source.name.is_empty() || source.has_all(SourcePart::Devices) { "" } else { " (partial)" };
+        fleet.objects[position].source = Some(format!("{}{suffix}", source.name).into());
         let (folder, id, name, is_broker) = match fleet.objects[position].message.other() {
             Some(Message::Registry(it)) => (&it.folder_id, &it.id, &it.name, false),
             Some(Message::Broker(it)) => (&it.folder_id, &it.id, &it.name, true),
@@ -91,18 +94,8 @@ pub(super) async fn compare(
             errors: &mut fleet.errors,
             replaced: &mut replaced,
         };
-        let others = comparison.registry(&mut objects[..=count], position, registry, devices);
-        // Add the devices of other sources to the request, or `--prune` would delete them.
-        spared.extend(others.into_iter().filter(|_| is_prune).map(|device| {
-            let device = pb::Device { registry_id: registry.id.clone(), ..device.clone() };
-            Object::unlisted(
-                objects[0].location,
-                format!("device {}", word(&device)),
-                Message::Device(device),
-            )
-        }));
+        comparison.registry(&mut objects[..=count], position, registry, devices);
     }
-    fleet.objects.extend(spared);
     Ok(replaced)
 }
 
@@ -143,17 +136,17 @@ async fn stored_folder(client: &mut Client, folder: &str) -> Result<StoredFolder
 }
 
 impl SourceComparison<'_> {
-    /// Compares the registry at `position` and its devices. Returns the devices to keep although the file lacks them.
-    fn registry<'h>(
+    /// Compares the registry at `position` and its devices.
+    fn registry(
         &mut self,
         objects: &mut [Object],
         position: usize,
         held: &pb::Registry,
-        devices: &'h [pb::Device],
-    ) -> Vec<&'h pb::Device> {
+        devices: &[pb::Device],
+    ) {
         let by_id: HashMap<&str, &pb::Device> = devices.iter().map(|it| (it.id.as_str(), it)).collect();
         let by_name: HashMap<&str, &pb::Device> = devices.iter().map(|it| (it.name.as_str(), it)).collect();
-        let Some((registry, listed)) = objects.split_first_mut() else { return Vec::new() };
+        let Some((registry, listed)) = objects.split_first_mut() else { return };
         let mut known = HashSet::new();
         for (position, object) in (position + 1..).zip(listed.iter_mut()) {
             let Some(mut wanted) = object.message.device() else { continue };
@@ -194,7 +187,6 @@ impl SourceComparison<'_> {
             self.errors.add(registry.location, &Path::Key(&Path::Root, "source"), rule);
         }
         self.rules(registry, listed, held, &others);
-        others
     }
 
     fn device(

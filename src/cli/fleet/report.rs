@@ -29,7 +29,14 @@ pub(super) fn plan(
             text.push('\n');
         }
         let [created, changed, deleted] = counts(answers);
-        let parts = [(created, "to create"), (changed, "to change"), (deleted, "to remove")];
+        let [skipped, left] = answers.findings.counts();
+        let parts = [
+            (created, "to create"),
+            (changed, "to change"),
+            (deleted, "to remove"),
+            (skipped, "to skip"),
+            (left, "to leave"),
+        ];
         text.push_str(&sentence(&parts, answers.unchanged));
         return write(&text);
     }
@@ -81,7 +88,17 @@ pub(super) fn summary(
         return print_object(format, &numbers(answers, unchanged, errors, None));
     }
     let [created, changed, deleted] = counts(answers);
-    write(&sentence(&[(created, "created"), (changed, "changed"), (deleted, "removed")], unchanged))
+    let [skipped, left] = answers.findings.counts();
+    write(&sentence(
+        &[
+            (created, "created"),
+            (changed, "changed"),
+            (deleted, "removed"),
+            (skipped, "skipped"),
+            (left, "left"),
+        ],
+        unchanged,
+    ))
 }
 
 /// Prints the errors: to standard error in text format, and as part of the result in other formats.

@@ -1,6 +1,6 @@
 //! Streams a fleet file's objects to `FleetService.Apply` and collects the results.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::stream;
@@ -9,8 +9,8 @@ use pb::fleet_object::Object as Message;
 use rookery_engine::domain::plain_text::one_line;
 use rookery_proto::rookery::fleet::v1 as pb;
 
+use super::findings::Findings;
 use super::read::{FleetFile, Object, PasswordLocation, Path};
-use super::revivals::Findings;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::note;
@@ -38,6 +38,8 @@ pub(super) struct ApplyResults {
     /// The number of objects that already match the file.
     pub(super) unchanged: usize,
     pub(super) findings: Findings,
+    /// The unchanged objects that change what the cluster knows about the file.
+    pub(super) recording: Vec<usize>,
     /// Why the server ended the call early.
     pub(super) ended: Option<CliError>,
 }
@@ -54,6 +56,15 @@ pub(super) struct Supplement {
 }
 
 impl ApplyResults {
+    /// The number of objects that differ from the file, and in which nothing changes.
+    pub(super) fn skipped_without_change(&self) -> usize {
+        let mut skipped: HashSet<usize> = self.findings.skipped_objects().collect();
+        for object in self.changes.iter().filter_map(|it| it.object) {
+            skipped.remove(&object);
+        }
+        skipped.len()
+    }
+
     pub(super) fn count(&self, change: Change) -> usize {
         self.changes.iter().filter(|answer| answer.change == change).count()
     }
@@ -100,8 +111,21 @@ pub(super) async fn call(
             done += 1;
             progress.show(what, done, count);
         }
-        let shows_warnings = object.is_some_and(|it| answers.findings.add(it, &objects[it].title, &answer));
-        if let Some(object) = object.filter(|_| is_dry_run && shows_warnings) {
+        let kind = match answer.removed_kind.as_str() {
+            "" if answer.is_output => "output",
+            "" => "device",
+            kind => kind,
+        };
+        let kind = if object.is_none() { kind.to_owned() } else { String::new() };
+        answers.findings.add(
+            object,
+            || object.map_or_else(|| format!("{kind} {}", answer.name), |it| objects[it].title.clone()),
+            &answer,
+        );
+        answers
+            .recording
+            .extend(object.filter(|_| answer.records_writers && answer.change() == Change::None));
+        if let Some(object) = object.filter(|_| is_dry_run) {
             warn_of_topics(fleet, &objects[object], &answer.topic_warnings);
             warn_of_expressions(fleet, &objects[object], &answer);
             warn_of_superseded(fleet, &objects[object], &answer.superseded_certificates);
@@ -128,11 +152,7 @@ pub(super) async fn call(
                 id: answer.id,
                 name: answer.name,
                 new_passwords: answer.new_passwords,
-                kind: match answer.removed_kind.as_str() {
-                    "" if answer.is_output => "output".to_owned(),
-                    "" => "device".to_owned(),
-                    kind => kind.to_owned(),
-                },
+                kind,
             }),
         }
     }
@@ -140,7 +160,7 @@ pub(super) async fn call(
         .changes
         .sort_by_cached_key(|answer| (answer.object.is_none(), answer.object, answer.name.clone()));
     answers.findings.sort();
-    answers.unchanged = answers.unchanged.saturating_sub(answers.findings.skipped_devices());
+    answers.unchanged = answers.unchanged.saturating_sub(answers.skipped_without_change());
     if is_dry_run {
         answers.findings.warn(objects, &fleet.errors);
     }
@@ -161,6 +181,7 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
             password.hash.clone_from(hash);
         }
     }
+    let flags = objects[index].flags;
     let new_id = supplement.new_ids.get(&index).cloned().unwrap_or_default();
     let generated = objects[index].passwords.iter().filter(|it| it.source == PasswordLocation::Generate);
     let generated_passwords = generated.map(|it| it.id.clone()).collect();
@@ -169,7 +190,11 @@ fn request(objects: &[Object], index: usize, supplement: &Supplement) -> pb::App
         new_id,
         generated_passwords,
         prune_scope: Some(objects[index].prune_scope),
-        restore_revoked: objects[index].restores_revoked,
+        restore_revoked: flags.restore_revoked,
+        overwrite: flags.overwrite,
+        new_passwords: flags.new_passwords,
+        enables: flags.enables,
+        source: objects[index].source.as_deref().map(str::to_owned),
         options: None,
     }
 }

@@ -4,7 +4,7 @@ import { changeOnce, events, keptToken, trial } from '../api.js';
 import { encoded } from '../bytes.js';
 import { writeTable } from '../csv.js';
 import { fill, make } from '../dom.js';
-import { bytes } from '../format.js';
+import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf } from '../kinds.js';
 import { withoutPatterns } from '../patterns.js';
@@ -35,6 +35,7 @@ import { createResource } from './username.js';
  * @property {Record<string, string>} topicAliases
  */
 /** @typedef {{line: number, text: string}} Message */
+/** @typedef {{minute: number, deletedBy: string[], rows: number}} Deletion */
 /**
  * @typedef {object} Plan
  * @property {Entry[]} devices
@@ -42,6 +43,7 @@ import { createResource } from './username.js';
  * @property {Message[]} warnings
  * @property {string[]} skippedColumns
  * @property {boolean} [hasTakenIds]
+ * @property {Deletion[]} [deletions]
  */
 
 const [BYTES_MAX, DEVICES_MAX] = [16 * 1024 * 1024, 10000];
@@ -67,7 +69,7 @@ function withoutPrivateKeys(content) {
 /**
  * Has the server parse the file, and create its devices in a dry run.
  * @param {File} file
- * @param {{encoding: string, registryId: string, newIds: boolean}} options
+ * @param {{encoding: string, registryId: string, newIds: boolean, restoredMinutes: number[]}} options
  * @returns {Promise<Plan>}
  */
 async function planOfFile(file, options) {
@@ -113,6 +115,25 @@ function previewOf({ devices, errors, warnings, skippedColumns }) {
 }
 
 /**
+ * A checkbox for each deletion that the file would undo. None is ticked at first, because one may be a stolen device's.
+ * @param {Deletion[]} deletions
+ * @param {Set<number>} restored the ticked minutes
+ * @param {() => void} changed
+ */
+function deletionChoices(deletions, restored, changed) {
+  const choices = deletions.map(({ minute, deletedBy, rows }) => {
+    const onchange = () => {
+      if (!restored.delete(minute)) restored.add(minute);
+      changed();
+    };
+    const time = minute ? exact(minute * 60_000) : t('import.deleted_unknown');
+    const text = t('import.deleted', { count: String(rows), details: [time, ...deletedBy].join(', ') });
+    return make('label.check', make('input', { type: 'checkbox', checked: restored.has(minute), onchange }), text);
+  });
+  return choices.length > 0 && [make('p.strong', t('import.create_again')), choices];
+}
+
+/**
  * @param {{id: string, name?: string}[]} registries
  * @param {string} registryId
  * @param {() => void} refresh
@@ -121,12 +142,15 @@ export function importDevices(registries, registryId, refresh) {
   const [place, preview] = [make('div.stack'), make('div.values', { role: 'status' })];
   /** @type {Promise<Plan> | undefined} */
   let planned;
+  const [deletions, restored] = [make('div.stack.deletions'), new Set()];
   const look = async () => {
-    const options = { encoding: encoding.value, registryId: registry.value, newIds: newIds.checked };
+    const chosen = { encoding: encoding.value, registryId: registry.value, newIds: newIds.checked };
+    const options = { ...chosen, restoredMinutes: [...restored] };
     const mine = (planned = picker.files[0] && planOfFile(picker.files[0], options));
     const plan = await mine;
     if (mine !== planned) return;
     fill(preview, plan && previewOf(plan));
+    fill(deletions, deletionChoices(plan?.deletions ?? [], restored, look));
     offer.hidden = !plan?.hasTakenIds && !newIds.checked;
   };
   const newIds = make('input', { type: 'checkbox', onchange: look });
@@ -135,6 +159,7 @@ export function importDevices(registries, registryId, refresh) {
   // Otherwise the same file, mended and chosen again, would be no change.
   picker.addEventListener('click', () => {
     picker.value = '';
+    restored.clear();
     look();
   });
   const encodings = ENCODINGS.map((name) => [name, name === 'utf-8' ? 'UTF-8, UTF-16' : name]);
@@ -148,7 +173,8 @@ export function importDevices(registries, registryId, refresh) {
   const act = async () => {
     const plan = await planned;
     if (!plan || plan.errors.length) throw mistake('file', t(plan ? 'import.mend' : 'import.no_file'));
-    if (!plan.devices.length) throw mistake('file', t('import.nothing_new'));
+    const nothing = plan.deletions?.length ? t('import.all_deleted') : t('import.nothing_new');
+    if (!plan.devices.length) throw mistake('file', nothing);
     await create(place, plan.devices, registry.value, generates.checked, refresh);
   };
   /** @param {() => void} cancel */
@@ -165,6 +191,7 @@ export function importDevices(registries, registryId, refresh) {
         ),
         make('label.check', generates, t('import.generate')),
         offer,
+        deletions,
         preview,
       ),
     );
@@ -194,13 +221,14 @@ function create(place, entries, registryId, generates, refresh) {
     const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
     const secrets = { password: password || undefined, generatedPassword: passwords.get(entry) };
     try {
-      const values = { ...device, deviceType: entry.type, ...secrets };
+      const values = { ...device, deviceType: entry.type, isDisabled: entry.disabled, ...secrets };
       if (!created.has(entry)) made.set(entry, (await createResource(KINDS.device.path, values)).id);
     } catch (error) {
       if (error.isUnknown) made.set(entry, username);
       throw error;
     }
     created.add(entry);
+    // A cluster that is being upgraded creates it enabled. The request also keeps fleet files from enabling it.
     if (entry.disabled) await changeOnce(`/rookery/v1/devices/${encodeURIComponent(made.get(entry))}:disable`, {});
   };
   /** @type {(() => void) | undefined} Set while there are passwords that are nowhere else. */

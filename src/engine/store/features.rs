@@ -42,6 +42,11 @@ impl Feature {
     pub const OUTPUT_SIZE_KEYWORDS: Self = Self::since(FORMAT_12, "outputs with `queue.bytes: auto`");
     /// The catalog keeps the time of the last scheduled backup.
     pub const BACKUP_RECORDS: Self = Self::since(FORMAT_12, "records of backups");
+    /// Commands that say whether a fleet file makes a change.
+    pub const WRITERS: Self = Self::since(FORMAT_12, "the records of which fleet file wrote what");
+
+    /// One command creates a device and disables it.
+    pub const DISABLED_CREATION: Self = Self::since(FORMAT_12, "devices that are created disabled");
 
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {

@@ -1,29 +1,27 @@
-//! Proposes the catalog commands that apply a fleet file.
+//! Proposes the catalog commands that apply a fleet file, and those that a fleet file must not undo.
 
 use super::catalog::CatalogHandle;
 use super::error::StoreError;
-use crate::domain::catalog::{Command, Outcome, PutEntity};
-use crate::domain::queue::WEEK_S;
+use crate::clock;
+use crate::domain::catalog::{AttributedChange, Command, Outcome};
 
 impl CatalogHandle {
-    /// Proposes a command and waits for its outcome. Skips a [`Command::Put`] that would change nothing.
+    /// Proposes a command and waits for its outcome. Skips a [`Command::Put`] that would change and record nothing.
     ///
     /// # Errors
     /// [`StoreError`].
     pub async fn make(&self, command: &Command) -> Result<Outcome, StoreError> {
-        if let Command::Put(put) = command
+        if let Command::Put(put) = command.unattributed()
+            && !command.records_writers()
             && let Ok(plan) = self.read(|catalog| catalog.plan_put(put))
             && plan.is_unchanged()
         {
             return Ok(Outcome::Put(plan.into_result()));
         }
-        match command {
-            Command::Put(put) if !matches!(put.entity, PutEntity::Device { .. }) => {
-                let mut put = put.clone();
-                put.attributes.new_session_expiry_s = WEEK_S;
-                self.propose_user_change(&Command::Put(put)).await
-            }
-            _ => self.propose_user_change(command).await,
+        if self.read(|catalog| catalog.needs_time_of_change(command)) {
+            let change = Box::new(AttributedChange::Outside(clock::now(), command.clone()));
+            return self.propose_user_change(&Command::Attributed(change)).await;
         }
+        self.propose_user_change(command).await
     }
 }

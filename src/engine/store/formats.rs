@@ -15,7 +15,7 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size, of_backups];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -96,4 +96,14 @@ fn of_output_size(command: &Command) -> Option<Feature> {
     let is_keyword = output.stated_limits.bytes != OutputSizeLimit::Exact
         && !output.settings()["queue"]["bytes"].is_null();
     is_keyword.then_some(Feature::OUTPUT_SIZE_KEYWORDS)
+}
+
+/// The previous release cannot decode an attributed command.
+fn of_writers(command: &Command) -> Option<Feature> {
+    matches!(command, Command::Attributed(_)).then_some(Feature::WRITERS)
+}
+
+fn of_disabled_creation(command: &Command) -> Option<Feature> {
+    matches!(command, Command::Mutate(it) if matches!(it.change, Change::CreateDisabledDevice(_)))
+        .then_some(Feature::DISABLED_CREATION)
 }

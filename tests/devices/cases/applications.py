@@ -308,14 +308,14 @@ def fleet_files_exports_and_backups(stage):
     homes = Homes(stage)
     homes.sell("d1", "bob")
     del homes.registry["kept_labels"]
-    for options, code in ((["--dry-run"], 0), ([], 1)):
+    for options, code in ((["--dry-run"], 3), ([], 1)):
         printed = homes.node.run("apply", "-f", homes.fleet(), *options, code=code)
         assert "owner" in printed and "warning" in printed.lower(), printed
     # An outdated file restored a removed owner.
     homes.node.run("device", "remove-labels", "d1", "--labels", "owner")
-    assert "have access" in homes.node.run("apply", "-f", homes.fleet(), code=1)
+    assert "changed outside" in homes.node.run("apply", "-f", homes.fleet(), code=1)
     same(homes.open("alice").try_subscribe("$devices/d1/state"), [False])
-    homes.change(kept_labels=[])
+    homes.change("--overwrite", kept_labels=[])
     # A user who had signed up under the name of a future device got its labels.
     homes.registry["devices"].append({"name": "mallory", "type": "user"})
     homes.change()

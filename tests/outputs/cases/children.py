@@ -233,7 +233,7 @@ def what_operators_see(stage):
     lamp["passwords"] = site.registry["passwords"]
     warned = node.run("apply", "-f", site.fleet(**outputs), code=1)
     assert "which gateway may report" in warned and "which devices the gateway may report for" in warned, warned
-    assert "`kept_labels: [hub, serves]`" in warned, warned
+    assert "--overwrite=plant/lamp" in warned, warned
     site.registry["kept_labels"] = []
     node.run("apply", "-f", site.fleet(**outputs))
 

@@ -125,7 +125,10 @@ impl ExportCursor {
                     &registry,
                     rules,
                     authorities.iter().map(|it| entry_to_pb(it, authorities, table)).collect(),
-                    access_labels::keys_of(&self.catalog, &registry.id),
+                    self.catalog.seen_mark(
+                        registry.id.as_str(),
+                        !access_labels::keys_of(&self.catalog, &registry.id).is_empty(),
+                    ),
                     self.without_passwords,
                     credentials,
                 ));
@@ -134,7 +137,11 @@ impl ExportCursor {
             } else {
                 let Some(broker) = self.brokers.pop_front() else { return Ok(None) };
                 let credentials = self.credentials(&Owner::Broker(broker.id.clone()));
-                self.ready.push_back(broker_to_pb(&broker, credentials));
+                self.ready.push_back(broker_to_pb(
+                    &broker,
+                    self.catalog.seen_mark(broker.id.as_str(), false),
+                    credentials,
+                ));
                 self.take_outputs(&SpaceId::Broker(broker.id.clone()));
             }
         }

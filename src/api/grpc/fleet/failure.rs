@@ -1,11 +1,10 @@
 //! Classifies the errors of fleet file objects: retry the object, report an invalid field, or abort the call.
 
-use rookery_engine::domain::catalog::{Limit, Rejection, Resource};
+use super::conflict;
+use rookery_engine::domain::catalog::{Catalog, Limit, Put, PutEntity, Rejection, Resource};
 use rookery_engine::store::StoreError;
 use rookery_outputs::OutputError;
 
-use super::links::{self, CHANGED_LINKS};
-use super::revocations::{self, LOADED_REVOCATIONS};
 use crate::api::error::ApiError;
 
 pub(super) fn rejection_of(error: &ApiError) -> Option<&Rejection> {
@@ -49,12 +48,6 @@ pub(super) fn field_of(error: &ApiError) -> &str {
     if let ApiError::Output(OutputError::Denied(denied)) = error {
         return &denied.key;
     }
-    if let ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS) = error {
-        return revocations::FIELD;
-    }
-    if let ApiError::NeedsGlobalAdmin(CHANGED_LINKS) = error {
-        return links::FIELD;
-    }
     if let ApiError::OtherFolder { .. } = error {
         return "id";
     }
@@ -85,5 +78,28 @@ pub(super) fn field_of(error: &ApiError) -> &str {
         Some(Rejection::TooMany { limit: Limit::CertificatesPerEntity, .. }) => "certificates",
         Some(Rejection::TooMany { limit: Limit::PasswordsPerEntity, .. }) => "passwords",
         _ => "",
+    }
+}
+
+/// Whether the rest of the cluster, and no mistake in the file, forbids a put for a device: the quota is reached, or a
+/// device for which `is_foreign` holds has its name, alias or certificate.
+pub(super) fn is_forbidden_by_state(
+    put: &Put,
+    error: &ApiError,
+    catalog: &Catalog,
+    is_foreign: impl Fn(&str) -> bool,
+) -> bool {
+    match rejection_of(error).filter(|_| matches!(put.entity, PutEntity::Device { .. })) {
+        Some(Rejection::TooMany { limit: Limit::Devices, .. }) => true,
+        Some(rejection @ (Rejection::AliasConflict { .. } | Rejection::NameTaken { .. })) => {
+            conflict::conflicting_id(rejection).is_some_and(is_foreign)
+        }
+        Some(Rejection::CertificateTaken { fingerprint }) => {
+            let mut taken = put.credentials.certificates.iter().filter(|it| it.fingerprint == *fingerprint);
+            taken.any(|it| {
+                catalog.holder_of_certificate(&it.digest).is_some_and(|owner| is_foreign(owner.id()))
+            })
+        }
+        _ => false,
     }
 }

@@ -3,9 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::report;
 use pb::apply_response::Change;
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Catalog, Command};
+use rookery_engine::domain::catalog::{
+    CLUSTER_SCOPE, Catalog, Command, FileListing, FileWrite, FleetPart, MergeOptions, ObjectState, PartKind,
+    UnlistedFate,
+};
 use rookery_engine::domain::identity::{AUTHENTICATORS_MAX, ISSUERS_MAX};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::ApiAction;
@@ -13,11 +17,16 @@ use rookery_identity::Identities;
 use rookery_identity::settings::plan::WantedIdentity;
 use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::fleet::v1 as pb;
+use smol_str::SmolStr;
 
 use super::author::Author;
 use super::target::PutTarget;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
+
+pub(super) type IdentityName = (IdentityKind, String);
+/// An issuer or authenticator, with its position in the stream and its flags.
+pub(super) type ListedIdentity = (u64, WantedIdentity, MergeOptions);
 
 /// The issuers and authenticators of one call.
 pub(super) struct FileIdentities {
@@ -25,13 +34,16 @@ pub(super) struct FileIdentities {
     target: PutTarget,
     author: Author,
     /// The deferred objects, with their positions in the stream.
-    listed: Vec<(u64, WantedIdentity)>,
-    names: BTreeSet<(IdentityKind, String)>,
+    listed: Vec<ListedIdentity>,
+    /// Known once the registries and brokers of the file are.
+    listing: FileListing,
+    names: BTreeSet<IdentityName>,
 }
 
 impl FileIdentities {
     pub fn new(identities: Arc<Identities>, target: PutTarget, author: Author) -> Self {
-        Self { identities, target, author, listed: Vec::new(), names: BTreeSet::new() }
+        let listing = FileListing::new(CLUSTER_SCOPE.into(), MergeOptions::default());
+        Self { identities, target, author, listing, listed: Vec::new(), names: BTreeSet::new() }
     }
 
     /// Keeps an issuer or authenticator for later.
@@ -39,6 +51,7 @@ impl FileIdentities {
         &mut self,
         number: u64,
         wanted: Result<WantedIdentity, FieldViolation>,
+        flags: MergeOptions,
     ) -> Result<(), ApiError> {
         self.check_role()?;
         if self.listed.len() as u64 >= ISSUERS_MAX + AUTHENTICATORS_MAX {
@@ -49,16 +62,41 @@ impl FileIdentities {
         }
         let wanted = wanted?;
         self.names.insert((wanted.kind, wanted.name.clone()));
-        self.listed.push((number, wanted));
+        self.listed.push((number, wanted, flags));
         Ok(())
     }
 
     /// The token is checked only once, because changing an issuer's roles ends the login that applies the file.
-    pub fn take_listed(&mut self) -> Result<Vec<(u64, WantedIdentity)>, ApiError> {
+    pub fn take_listed(&mut self) -> Result<Vec<ListedIdentity>, ApiError> {
         let is_valid = |catalog: &Catalog| {
             catalog.token(&self.author.token.id).is_some_and(|token| !token.has_expired(clock::now()))
         };
         if self.target.read(is_valid) { Ok(std::mem::take(&mut self.listed)) } else { Err(ApiError::Revoked) }
+    }
+
+    /// Recognizes the file by the keys of its other entries. `seen` is the latest outside change that those contain.
+    pub fn recognize(
+        &mut self,
+        options: &pb::ApplyOptions,
+        (mut keys, seen): (BTreeSet<SmolStr>, Option<u64>),
+    ) {
+        let lists =
+            [("issuers", options.lists_all_issuers), ("authenticators", options.lists_all_authenticators)];
+        keys.extend(lists.into_iter().filter(|(_, is_listed)| *is_listed).map(|(key, _)| SmolStr::new(key)));
+        let file =
+            self.target.read(|catalog| catalog.recognize_file(CLUSTER_SCOPE, &options.file_name, keys));
+        let options = MergeOptions {
+            file: file.filter(|_| self.check_role().is_ok()),
+            seen,
+            prunes: options.prune,
+            ..MergeOptions::default()
+        };
+        self.listing = FileListing::new(CLUSTER_SCOPE.into(), options);
+    }
+
+    /// The new record of the file, if it lists an issuer or authenticator.
+    pub fn write(&self, catalog: &Catalog) -> Option<FileWrite> {
+        (!self.names.is_empty()).then(|| self.listing.write(catalog))
     }
 
     fn check_role(&self) -> Result<(), ApiError> {
@@ -70,30 +108,47 @@ impl FileIdentities {
 
     /// Creates or replaces an issuer or authenticator. `spaces` are the registries and brokers of the file.
     pub async fn put(
-        &self,
+        &mut self,
         wanted: WantedIdentity,
+        flags: MergeOptions,
         spaces: Vec<SpaceId>,
     ) -> Result<pb::ApplyResponse, ApiError> {
-        let name = wanted.name.clone();
+        let (kind, name, catalog) = (wanted.kind, wanted.name.clone(), self.target.read(Catalog::clone));
         let event_type = match wanted.kind {
             IdentityKind::Issuer => "rookery.audit.IssuerService.Put",
             IdentityKind::Authenticator => "rookery.audit.AuthenticatorService.Put",
         };
         let is_dry_run = matches!(self.target, PutTarget::Copy(_));
         let wanted = WantedIdentity { preferred_spaces: spaces, is_dry_run, ..wanted };
-        let plan = self.identities.plan(self.target.read(Catalog::clone), wanted).await?;
-        let mut change = Change::None;
-        if let Some(command) = &plan.command {
-            self.make(command, &name, event_type).await?;
-            change = if plan.differences.is_empty() { Change::Create } else { Change::Update };
+        let plan = self.identities.plan(catalog.clone(), wanted).await;
+        let exists = match kind {
+            IdentityKind::Issuer => catalog.issuer(&name).is_some(),
+            IdentityKind::Authenticator => catalog.authenticator(&name).is_some(),
+        };
+        let (state, change) = match &plan {
+            _ if !exists => (ObjectState::Missing, Change::Create),
+            Ok(plan) if plan.command.is_none() => (ObjectState::Equal, Change::None),
+            _ => (ObjectState::Different, Change::Update),
+        };
+        let options = MergeOptions {
+            file: self.listing.options.file.clone(),
+            seen: self.listing.options.seen,
+            ..flags
+        };
+        let merged = catalog.merge_object(CLUSTER_SCOPE, part_of(kind, &name), state, &options);
+        let mut answer = report::answer(&merged);
+        answer.records_writers |= self.listing.note(&catalog, merged.owner);
+        if merged.is_skipped {
+            return Ok(answer);
         }
-        Ok(pb::ApplyResponse {
-            change: change.into(),
-            id: name,
-            details: plan.differences,
-            permission_warnings: plan.warnings,
-            ..Default::default()
-        })
+        let plan = plan?;
+        match catalog.command_of_file(merged.write, plan.command) {
+            Some(command) if state == ObjectState::Equal => drop(self.target.make(&command).await?),
+            Some(command) => self.make(&command, &name, event_type).await?,
+            None => {}
+        }
+        let (details, permission_warnings) = (plan.differences, plan.warnings);
+        Ok(pb::ApplyResponse { change: change.into(), id: name, details, permission_warnings, ..answer })
     }
 
     /// The registries and brokers that the file's issuers and authenticators send clients to.
@@ -106,22 +161,34 @@ impl FileIdentities {
         of_issuers.chain(authenticators.map(|it| SpaceId::Registry(it.admission.registry.clone()))).collect()
     }
 
-    /// Returns the stored issuers and authenticators to prune, for each kind that the file lists completely.
-    pub fn surplus(&self, options: &pb::ApplyOptions) -> Result<Vec<(IdentityKind, String)>, ApiError> {
-        let mut stored = Vec::new();
-        let catalog = self.target.read(Catalog::clone);
-        if options.lists_all_issuers {
+    /// The unlisted issuers and authenticators to remove, and the responses for those that stay.
+    pub fn surplus(
+        &self,
+        options: &pb::ApplyOptions,
+    ) -> Result<(Vec<IdentityName>, Vec<pb::ApplyResponse>), ApiError> {
+        if options.lists_all_issuers || options.lists_all_authenticators {
             self.check_role()?;
-            stored.extend(catalog.issuers().map(|it| (IdentityKind::Issuer, it.name.to_string())));
         }
-        if options.lists_all_authenticators {
-            self.check_role()?;
-            stored.extend(
-                catalog.authenticators().map(|it| (IdentityKind::Authenticator, it.name.to_string())),
-            );
+        let (catalog, mut surplus, mut staying) = (self.target.read(Catalog::clone), Vec::new(), Vec::new());
+        let issuers = catalog
+            .issuers()
+            .map(|it| ((IdentityKind::Issuer, it.name.to_string()), options.lists_all_issuers));
+        let others = catalog
+            .authenticators()
+            .map(|it| ((IdentityKind::Authenticator, it.name.to_string()), options.lists_all_authenticators));
+        for ((kind, name), is_listed_kind) in issuers.chain(others).filter(|(it, _)| !self.names.contains(it))
+        {
+            match self.listing.fate_of_object(&catalog, &part_of(kind, &name), is_listed_kind) {
+                UnlistedFate::Remove => surplus.push((kind, name)),
+                UnlistedFate::Leave(part) => staying.push(pb::ApplyResponse {
+                    name,
+                    removed_kind: kind.as_str().to_owned(),
+                    ..report::answer_of(&part)
+                }),
+                UnlistedFate::Ignore => {}
+            }
         }
-        stored.retain(|resource| !self.names.contains(resource));
-        Ok(stored)
+        Ok((surplus, staying))
     }
 
     pub async fn delete(&self, kind: IdentityKind, name: &str) -> Result<pb::ApplyResponse, ApiError> {
@@ -129,7 +196,10 @@ impl FileIdentities {
             IdentityKind::Issuer => "rookery.audit.IssuerService.Delete",
             IdentityKind::Authenticator => "rookery.audit.AuthenticatorService.Delete",
         };
-        self.make(&kind.delete(name), name, event_type).await?;
+        let command = self
+            .target
+            .read(|it| it.pruning_command(CLUSTER_SCOPE, part_of(kind, name), kind.delete(name), true));
+        self.make(&command, name, event_type).await?;
         Ok(pb::ApplyResponse {
             change: Change::Delete.into(),
             id: name.to_owned(),
@@ -146,5 +216,12 @@ impl FileIdentities {
         self.identities.change(command).await?;
         self.author.note(event_type, (name, name), None, Ok(()));
         Ok(())
+    }
+}
+
+fn part_of(kind: IdentityKind, name: &str) -> FleetPart {
+    match kind {
+        IdentityKind::Issuer => FleetPart::new(PartKind::Issuer, name),
+        IdentityKind::Authenticator => FleetPart::new(PartKind::Authenticator, name),
     }
 }

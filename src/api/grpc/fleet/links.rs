@@ -7,6 +7,7 @@ use rookery_engine::clock;
 use rookery_engine::domain::authority::Authority;
 use rookery_engine::domain::catalog::{
     Ancestry, Catalog, Command, CrlUpload, Difference, Put, PutChange, PutEntity, PutResult, RevocationTable,
+    SkipRemedy, UnappliedPart,
 };
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::store::CatalogHandle;
@@ -18,9 +19,7 @@ use crate::api::namesakes;
 use crate::api::validate::FieldViolation;
 
 /// The key in a fleet file.
-pub(super) const FIELD: &str = "authorities";
-/// What needs a global admin.
-pub(super) const CHANGED_LINKS: &str = "changes of continues and unrelated";
+const FIELD: &str = "authorities";
 
 /// The values of `continues` and `unrelated`, in the order of a registry's CAs.
 #[derive(Default)]
@@ -28,7 +27,11 @@ pub(super) struct ListedLinks(Vec<(String, bool)>);
 
 /// The decisions that differed from the stored ones.
 #[derive(Default)]
-pub(super) struct ChangedLinks(Vec<Difference>);
+pub(super) struct ChangedLinks {
+    stored: Vec<Difference>,
+    /// Set if the caller may not store them.
+    pub skipped: Option<UnappliedPart>,
+}
 
 impl ListedLinks {
     pub fn of(request: &pb::ApplyRequest) -> Self {
@@ -41,22 +44,30 @@ impl ListedLinks {
         Self(entries.map(|it| (it.continues.clone(), it.unrelated)).collect())
     }
 
-    /// Checks the CAs of `put`, and stores their new decisions. `cluster` is the real catalog, even in a dry run.
+    /// Checks the CAs that the merge has left in `put`, and stores the new decisions of `stated` for them. `cluster` is
+    /// the real catalog, even in a dry run.
     pub async fn store(
         &self,
-        put: &Put,
+        (stated, put): (&Put, &Put),
         target: &PutTarget,
         cluster: &CatalogHandle,
         is_global_admin: bool,
     ) -> Result<ChangedLinks, ApiError> {
-        let PutEntity::Registry { folder_id, authorities: Some(wanted), .. } = &put.entity else {
+        let (
+            PutEntity::Registry { authorities: Some(listed), .. },
+            PutEntity::Registry { folder_id, authorities: Some(wanted), .. },
+        ) = (&stated.entity, &put.entity)
+        else {
             return Ok(ChangedLinks::default());
         };
         let view = target.read(Catalog::clone);
         let registry = RegistryId::new(view.plan_put(put)?.into_result().id.as_str());
-        let uploads = self.new_decisions(&registry, &wanted.list, view.revocations())?;
+        let mut uploads = self.new_decisions(&registry, &listed.list, view.revocations())?;
+        uploads.retain(|upload| wanted.list.iter().any(|it| it.key_digest == upload.authority.key_digest));
         if !uploads.is_empty() && !is_global_admin {
-            return Err(ApiError::NeedsGlobalAdmin(CHANGED_LINKS));
+            let reason = ApiError::NeedsGlobalAdmin("changes of continues and unrelated").to_string();
+            let skipped = Some(UnappliedPart::skipped("the links of CAs", reason, SkipRemedy::GlobalAdmin));
+            return Ok(ChangedLinks { stored: Vec::new(), skipped });
         }
         let (mut table, mut commands) = (view.revocations().clone(), Vec::new());
         for upload in &uploads {
@@ -71,7 +82,7 @@ impl ListedLinks {
         for command in &commands {
             target.make(command).await?;
         }
-        Ok(ChangedLinks(uploads.iter().map(difference).collect()))
+        Ok(ChangedLinks { stored: uploads.iter().map(difference).collect(), skipped: None })
     }
 
     fn new_decisions(
@@ -121,10 +132,10 @@ fn difference(upload: &CrlUpload) -> Difference {
 
 impl ChangedLinks {
     pub fn add_to(self, mut result: PutResult) -> PutResult {
-        if !self.0.is_empty() && result.change == PutChange::Unchanged {
+        if !self.stored.is_empty() && result.change == PutChange::Unchanged {
             result.change = PutChange::Updated;
         }
-        result.differences.extend(self.0);
+        result.differences.extend(self.stored);
         result
     }
 }

@@ -1,14 +1,14 @@
 //! `rookery.fleet.v1.FleetService`.
 //!
-//! Reading order: [`stream`] starts a call; [`apply`] writes the objects of a fleet file to a [`target`], and its
-//! [`outputs`] last; [`author`] decides which of them the caller may change; [`export`] streams the whole fleet.
-//! [`conflict`] words the rejections, and [`superseded`] leaves out certificates that were renewed.
-//! [`defaults`] resolves omitted keys.
-//! [`failure`] classifies errors. [`identities`] applies issuers and authenticators. [`warnings`] finds changes that
-//! move permissions. [`screening`] skips those that undo a deletion or change [`access_labels`]. [`prune`] selects what
-//! to remove, and [`revocations`] travel with an export. [`request`] reads one object.
-//! [`links`] stores which CA continues another.
-//! [`queue_limits`] rejects lower limits that would delete queued messages.
+//! Reading order: [`stream`] starts a call, and [`request`] reads one object. [`apply`] sends the objects to [`put`],
+//! which merges each and writes it to a [`target`]; [`outputs`] and [`identities`] come last. [`author`] decides which
+//! objects the caller may change. [`prune`] selects what to remove, and [`report`] describes what stays different.
+//! [`export`] streams the whole fleet, and [`revocations`] travel with it.
+//!
+//! The catalog's merge asks [`access_labels`] and [`queue_limits`] for what it cannot know. [`superseded`] leaves out
+//! certificates that were renewed, [`links`] stores which CA continues another, and [`defaults`] checks rules against
+//! omitted settings. [`failure`] classifies errors, [`conflict`] words them, and [`warnings`] finds changes that move
+//! permissions.
 
 mod access_labels;
 mod apply;
@@ -21,10 +21,11 @@ mod identities;
 mod links;
 mod outputs;
 mod prune;
+mod put;
 mod queue_limits;
+mod report;
 mod request;
 mod revocations;
-mod screening;
 mod stream;
 mod superseded;
 mod target;
@@ -41,6 +42,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use self::author::Author;
+pub(super) use self::superseded::may_be_outdated;
 use super::call::{Backend, accept};
 use crate::api::access::Caller;
 use crate::api::peer::{self, Peer};

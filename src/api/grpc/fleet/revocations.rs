@@ -1,22 +1,25 @@
 //! Exports the revocations that concern a registry, and loads them into another cluster.
 //!
-//! They are loaded only before a put that creates the registry or adds a CA. So a CA never provisions before its
-//! revocations are complete, an interrupted load is repeated, and a later `apply` undoes no `unblock` and no release of
-//! a hold.
+//! What is not in force is loaded before the put. So a CA never provisions before its revocations are complete, and an
+//! interrupted load is repeated. An `unblock`, the release of a hold, the end of a lock-out and the deletion of a CA's
+//! revocations are outside changes, and stay.
 
 use std::collections::BTreeMap;
 
+use super::put::ApplyContext;
 use prost::Message as _;
 use rookery_engine::clock;
 use rookery_engine::domain::authority::Authority;
 use rookery_engine::domain::catalog::{
-    Ancestry, Catalog, Command, CrlUpload, IssuerRevocations, ProvisioningBlocks, ProvisioningChange, Put,
-    PutChange, PutEntity, Registry, Rejection, Resource,
+    Ancestry, Catalog, Command, CrlUpload, FleetPart, IssuerRevocations, MergeOptions, PartKind,
+    ProvisioningBlocks, ProvisioningChange, Put, PutEntity, Registry, Rejection, Resource, SkipRemedy,
+    UnappliedPart,
 };
 use rookery_engine::domain::hex;
 use rookery_engine::domain::id::{FolderId, RegistryId};
 use rookery_engine::domain::name::check_name;
 use rookery_engine::domain::revocation::{CrlKind, IssuerHint, RevocationList, SerialNumber};
+use rookery_engine::domain::token::ApiAction;
 use rookery_engine::store::CatalogHandle;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -26,9 +29,7 @@ use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 
 /// The key in a fleet file.
-pub(super) const FIELD: &str = "revocations";
-/// What needs a global admin.
-pub(super) const LOADED_REVOCATIONS: &str = "the revocations of a new registry or CA";
+const FIELD: &str = "revocations";
 
 /// The most values in one message or log entry, which then has at most 160 KiB.
 const VALUES_MAX: usize = 2000;
@@ -127,12 +128,20 @@ pub(super) struct ListedRevocations {
     crls: BTreeMap<[u8; 32], ListedCrls>,
 }
 
+#[derive(Clone)]
 struct ListedCrls {
     authority: Authority,
     subjects: Vec<IssuerHint>,
     lists: Vec<RevocationList>,
     is_locked_out: bool,
     continues: Option<[u8; 32]>,
+}
+
+/// What a load has stored, for the plan, and what it has not.
+#[derive(Default)]
+pub(super) struct LoadedRevocations {
+    pub details: Vec<String>,
+    pub unapplied: Vec<UnappliedPart>,
 }
 
 /// Collects revocations until their registry arrives.
@@ -214,88 +223,127 @@ impl ListedRevocations {
         Ok(())
     }
 
-    /// Stores the revocations that `put` needs first, and describes them for the plan. `cluster` is the real catalog,
-    /// even in a dry run.
+    /// Stores the revocations that are not in force. `has_seen` says that the export is from format 12 or later.
     pub async fn load(
         &self,
+        context: &ApplyContext,
         put: &Put,
-        target: &PutTarget,
-        cluster: &CatalogHandle,
-        is_global_admin: bool,
-    ) -> Result<Vec<String>, ApiError> {
-        let PutEntity::Registry { folder_id, authorities, .. } = &put.entity else { return Ok(Vec::new()) };
+        options: &MergeOptions,
+        has_seen: bool,
+    ) -> Result<LoadedRevocations, ApiError> {
+        let (target, cluster, mut loaded) =
+            (&context.machine, &context.catalog, LoadedRevocations::default());
         let view = target.read(Catalog::clone);
-        let planned = view.plan_put(put)?.into_result();
-        let (registry, is_new) = (RegistryId::new(planned.id.as_str()), planned.change == PutChange::Created);
-        let held = view.authorities_of(&registry);
-        let is_held = |key: &[u8; 32]| held.iter().any(|it| it.key_digest == *key);
-        if !is_new && authorities.iter().flat_map(|it| &it.list).all(|it| is_held(&it.key_digest)) {
-            return Ok(Vec::new());
+        let registry = RegistryId::new(view.plan_put(put)?.into_result().id.as_str());
+        let PutEntity::Registry { folder_id, .. } = &put.entity else { return Ok(loaded) };
+        let blocks = view.missing_blocks(&registry, &self.blocks);
+        // This includes removed CAs, whose lists, links and lock-outs still apply to registered certificates.
+        let missing = self
+            .crls
+            .values()
+            .filter_map(|it| it.missing(&view, &registry, (options, has_seen), &mut loaded.unapplied));
+        let missing: Vec<ListedCrls> = missing.collect();
+        if blocks == ProvisioningBlocks::default() && missing.is_empty() {
+            return Ok(loaded);
         }
         // They are not signed, and a CRL rejects certificates in every folder.
-        if !is_global_admin {
-            return match self.are_in_force(&view) {
-                true => Ok(Vec::new()),
-                false => Err(ApiError::NeedsGlobalAdmin(LOADED_REVOCATIONS)),
-            };
+        if !context.author.token.allows(ApiAction::Administer) {
+            let reason = ApiError::NeedsGlobalAdmin("revocations that are not in force").to_string();
+            loaded.unapplied.push(UnappliedPart::skipped(FIELD, reason, SkipRemedy::GlobalAdmin));
+            return Ok(loaded);
         }
-        let mut details = Vec::new();
-        let ProvisioningBlocks { certificates, names, .. } = &self.blocks;
-        for blocks in self.block_batches() {
-            let command = Command::ChangeOnboarding(registry.clone(), ProvisioningChange::Block(blocks));
+        for batch in block_batches(&blocks) {
+            let command = Command::ChangeOnboarding(registry.clone(), ProvisioningChange::Block(batch));
             cluster.until_writable(&command).await?;
             target.make(&command).await?;
         }
-        let (mut serial_numbers, mut locked_out) = (0, 0);
-        // This includes removed CAs, whose lists, links and lock-outs still apply to registered certificates.
-        for crls in self.crls.values().filter(|it| !is_held(&it.authority.key_digest)) {
+        for crls in &missing {
             crls.store(&registry, folder_id, target, cluster).await?;
-            locked_out += usize::from(crls.is_locked_out);
-            serial_numbers += crls.lists.iter().map(|it| it.revoked.len() + it.held.len()).sum::<usize>();
         }
+        let lists = missing.iter().flat_map(|it| &it.lists);
         for (what, count) in [
-            ("revoked serial numbers", serial_numbers),
-            ("revoked certificates", certificates.len()),
-            ("blocked names", names.len()),
-            ("locked-out CAs", locked_out),
+            ("revoked serial numbers", lists.map(|it| it.revoked.len() + it.held.len()).sum()),
+            ("revoked certificates", blocks.certificates.len()),
+            ("blocked names", blocks.names.len()),
+            ("locked-out CAs", missing.iter().filter(|it| it.is_locked_out).count()),
         ] {
-            details.extend((count > 0).then(|| format!("{what}: {count}")));
+            loaded.details.extend((count > 0).then(|| format!("{what}: {count}")));
         }
-        Ok(details)
-    }
-
-    /// Whether the put needs none of the revocations, because the cluster has them: CRLs outlive their registry.
-    fn are_in_force(&self, catalog: &Catalog) -> bool {
-        let ProvisioningBlocks { certificates, names, dates } = &self.blocks;
-        let is_stored = |(key, crls): (&[u8; 32], &ListedCrls)| {
-            catalog.revocations().of_key(key).is_some_and(|stored| crls.are_part_of(stored))
-        };
-        certificates.is_empty() && names.is_empty() && dates.is_empty() && self.crls.iter().all(is_stored)
-    }
-
-    fn block_batches(&self) -> Vec<ProvisioningBlocks> {
-        let certificates = self.blocks.certificates.chunks(VALUES_MAX);
-        let names = self.blocks.names.chunks(VALUES_MAX);
-        let dates = self.blocks.dates.chunks(VALUES_MAX);
-        certificates
-            .map(|it| ProvisioningBlocks { certificates: it.to_vec(), ..ProvisioningBlocks::default() })
-            .chain(names.map(|it| ProvisioningBlocks { names: it.to_vec(), ..ProvisioningBlocks::default() }))
-            .chain(dates.map(|it| ProvisioningBlocks { dates: it.to_vec(), ..ProvisioningBlocks::default() }))
-            .collect()
+        if loaded.details.is_empty() {
+            loaded.details.push(FIELD.to_owned());
+        }
+        Ok(loaded)
     }
 }
 
+fn block_batches(blocks: &ProvisioningBlocks) -> Vec<ProvisioningBlocks> {
+    let empty = ProvisioningBlocks::default;
+    let certificates = blocks
+        .certificates
+        .chunks(VALUES_MAX)
+        .map(|it| ProvisioningBlocks { certificates: it.to_vec(), ..empty() });
+    let names =
+        blocks.names.chunks(VALUES_MAX).map(|it| ProvisioningBlocks { names: it.to_vec(), ..empty() });
+    let dates =
+        blocks.dates.chunks(VALUES_MAX).map(|it| ProvisioningBlocks { dates: it.to_vec(), ..empty() });
+    certificates.chain(names).chain(dates).collect()
+}
+
 impl ListedCrls {
+    /// What must be stored for the CA, without what was ended outside; `None` if nothing.
+    fn missing(
+        &self,
+        catalog: &Catalog,
+        registry: &RegistryId,
+        (options, has_seen): (&MergeOptions, bool),
+        unapplied: &mut Vec<UnappliedPart>,
+    ) -> Option<Self> {
+        let key = &self.authority.key_digest;
+        let (stored, mut missing) = (catalog.revocations().of_key(key), self.clone());
+        let held = catalog.authorities_of(registry).iter().find(|it| it.key_digest == *key);
+        let title = |what: &str| match held {
+            Some(authority) => format!("the {what} of CA {}", authority.name),
+            None => format!("the {what} of CA {}", self.authority.certificate.fingerprint),
+        };
+        if let Some(skipped) = catalog.skipped_addition(
+            &FleetPart::of_digest(PartKind::Revocations, key),
+            &title(FIELD),
+            options,
+        ) && self.lists.iter().any(|it| !it.revoked.is_empty())
+        {
+            unapplied.push(skipped);
+            missing.lists.clear();
+        }
+        if self.is_locked_out && !catalog.revocations().is_locked_out(key) {
+            // Earlier formats did not record the end of a lock-out.
+            let may_have_ended = !has_seen && held.is_some() && stored.is_some() && !options.restores(None);
+            let obstacle = catalog
+                .skipped_addition(&FleetPart::of_digest(PartKind::LockOut, key), &title("lock-out"), options)
+                .or_else(|| {
+                    let reason = "it may have been ended since the export";
+                    may_have_ended.then(|| {
+                        UnappliedPart::skipped(title("lock-out"), reason, SkipRemedy::RestoreRevoked)
+                    })
+                });
+            missing.is_locked_out = obstacle.is_none();
+            unapplied.extend(obstacle);
+        }
+        let is_empty = missing.lists.is_empty() && !missing.is_locked_out && missing.continues.is_none();
+        (!stored.map_or(is_empty, |stored| missing.are_part_of(stored))).then_some(missing)
+    }
+
     /// Whether `stored` already rejects every certificate that these lists, their lock-out and their link reject.
     fn are_part_of(&self, stored: &IssuerRevocations) -> bool {
         let IssuerRevocations { issuer, revocations, .. } = stored;
+        // The dates decide whether a hold was released since.
+        let merged = revocations.merged(&self.lists, true, clock::now().seconds().cast_signed());
         let is_stored = |list: &RevocationList| {
             list.revoked.iter().all(|it| revocations.rejects_where(*it, |_| false))
-                && list.held.iter().all(|it| revocations.rejects(*it))
+                && list.held.iter().all(|it| revocations.rejects(*it) || !merged.rejects(*it))
         };
         self.subjects.iter().all(|it| issuer.subjects.contains(it))
             && (issuer.is_locked_out || !self.is_locked_out)
-            && self.continues.is_none_or(|key| issuer.ancestry == Ancestry::Continues(key))
+            && (self.continues.is_none() || issuer.ancestry != Ancestry::Undecided)
             && self.lists.iter().all(is_stored)
     }
 

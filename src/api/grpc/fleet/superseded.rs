@@ -1,14 +1,12 @@
 //! Keeps an outdated fleet file from adding back a certificate that its device has since renewed.
 
-use rookery_engine::domain::catalog::{
-    Catalog, Command, Device, NewCertificate, Put, PutEntity, RegistryReference,
-};
+use rookery_engine::domain::catalog::{Catalog, Device, NewCertificate, Put, PutEntity, RegistryReference};
 use rookery_engine::domain::device_naming::NamingRule;
+use rookery_engine::domain::id::RegistryId;
 use rookery_engine::verify::authority::CertificateFacts;
 
-/// Removes the superseded certificates from a command, and returns their fingerprints.
-pub(super) fn remove(command: &mut Command, catalog: &Catalog) -> Vec<String> {
-    let Command::Put(put) = command else { return Vec::new() };
+/// Removes the superseded certificates from a put, and returns their fingerprints.
+pub(super) fn remove(put: &mut Put, catalog: &Catalog) -> Vec<String> {
     let Some(device) = existing_device(put, catalog).filter(|it| catalog.provisioned(&it.id).is_some())
     else {
         return Vec::new();
@@ -17,12 +15,32 @@ pub(super) fn remove(command: &mut Command, catalog: &Catalog) -> Vec<String> {
     removed.map(|certificate| certificate.fingerprint.to_string()).collect()
 }
 
-pub(super) fn existing_device<'a>(put: &Put, catalog: &'a Catalog) -> Option<&'a Device> {
-    let PutEntity::Device { registry, .. } = &put.entity else { return None };
-    let registry = match registry {
-        RegistryReference::Id(id) => id,
-        RegistryReference::Name(folder, name) => &catalog.registry_by_name(folder, name)?.id,
+/// Whether a put for a missing device lists a certificate that is no newer than the last one provisioned for its name.
+/// Replaced certificates leave no record, so such a certificate may belong to a deleted device.
+pub fn may_be_outdated(put: &Put, catalog: &Catalog) -> bool {
+    let registry = registry_of(put, catalog).filter(|_| !put.credentials.certificates.is_empty());
+    let record =
+        registry.zip(put.attributes.name.as_deref()).and_then(|(id, name)| catalog.name_record(id, name));
+    let Some(latest_s) = record.filter(|it| it.provisioned.is_none()).and_then(|it| it.not_before_s) else {
+        return false;
     };
+    let facts = |it: &NewCertificate| CertificateFacts::of_pem(&it.certificate_data);
+    put.credentials.certificates.iter().any(|it| facts(it).is_none_or(|it| it.not_before_s <= latest_s))
+}
+
+/// The registry of a put for a device.
+pub(super) fn registry_of<'a>(put: &'a Put, catalog: &'a Catalog) -> Option<&'a RegistryId> {
+    match &put.entity {
+        PutEntity::Device { registry: RegistryReference::Id(id), .. } => Some(id),
+        PutEntity::Device { registry: RegistryReference::Name(folder, name), .. } => {
+            Some(&catalog.registry_by_name(folder, name)?.id)
+        }
+        PutEntity::Registry { .. } | PutEntity::Broker { .. } => None,
+    }
+}
+
+pub(super) fn existing_device<'a>(put: &Put, catalog: &'a Catalog) -> Option<&'a Device> {
+    let registry = registry_of(put, catalog)?;
     let device = match &put.attributes.id {
         Some(id) => catalog.device(id)?,
         None => catalog.device_by_name(registry, put.attributes.name.as_deref()?)?,

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use rookery_engine::domain::catalog::{Catalog, Command, Difference, PutChange, PutEntity, PutResult};
+use rookery_engine::domain::catalog::{Catalog, Difference, Put, PutChange, PutEntity, PutResult};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::identity::{BoundIdentity, DeviceAdmission};
 use rookery_engine::domain::names::Names as _;
@@ -21,8 +21,7 @@ pub(super) struct PermissionWarnings {
 
 impl PermissionWarnings {
     /// The warnings about an object that was applied to `catalog`.
-    pub fn of_put(&mut self, catalog: &Catalog, command: &Command, result: &PutResult) -> Vec<String> {
-        let Command::Put(put) = command else { return Vec::new() };
+    pub fn of_put(&mut self, catalog: &Catalog, put: &Put, result: &PutResult) -> Vec<String> {
         let mut warnings = Vec::new();
         match &put.entity {
             PutEntity::Registry { rules: Some(rules), .. } => {

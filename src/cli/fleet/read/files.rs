@@ -118,7 +118,7 @@ impl FleetFile {
         match extension(path).as_str() {
             "csv" | "tsv" | "txt" => {
                 if let Some((device_scope, rows)) = table::read(&text, file, &mut self.errors) {
-                    let parent = Parent { device_scope, ..parent.clone() };
+                    let parent = Parent { device_scope, is_table: true, ..parent.clone() };
                     rows.for_each(|node| take(self, node, &parent));
                 }
             }

@@ -182,7 +182,18 @@ impl<'a> KeyReader<'a> {
 
     fn text(&mut self, node: Node, path: &Path<'_>) -> Option<Json> {
         self.note(&node, path);
-        node.into_text(path, self.errors).map(Json::String)
+        if !matches!(&node.content, Content::Map(entries) if entries.iter().any(|(key, _)| key.text == "env"))
+        {
+            return node.into_text(path, self.errors).map(Json::String);
+        }
+        let (location, variable) = (node.location, Path::Key(path, "env"));
+        let name =
+            node.into_fields(&["env"], path, self.errors).take("env")?.into_text(&variable, self.errors)?;
+        let value = std::env::var(&name).ok().filter(|it| !it.is_empty());
+        if value.is_none() {
+            self.errors.add(location, &variable, format!("the variable {name} is not set, or is empty"));
+        }
+        value.map(Json::String)
     }
 
     fn map(&mut self, node: Node, has_secrets: bool, path: &Path<'_>) -> Json {

@@ -46,7 +46,7 @@ use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 30] = [
+const REGISTRY_KEYS: [&str; 31] = [
     "id",
     "name",
     "folder",
@@ -75,6 +75,7 @@ const REGISTRY_KEYS: [&str; 30] = [
     "revocations",
     "kept_labels",
     "omits_passwords",
+    "seen",
     "source",
     "outputs",
 ];
@@ -90,7 +91,7 @@ const DEVICE_KEYS: [&str; 10] = [
     "created_at",
     "disabled",
 ];
-const BROKER_KEYS: [&str; 16] = [
+const BROKER_KEYS: [&str; 17] = [
     "id",
     "name",
     "folder",
@@ -105,6 +106,7 @@ const BROKER_KEYS: [&str; 16] = [
     "session_expiry",
     "device_queue",
     "backend_queue",
+    "seen",
     "source",
     "outputs",
 ];
@@ -145,10 +147,21 @@ pub struct Object {
     pub passwords: Vec<PasswordReference>,
     /// The kinds of items that `--prune` may remove.
     pub prune_scope: pb::PruneScope,
-    /// Whether `--restore-revoked` names the object.
-    pub restores_revoked: bool,
+    pub flags: ObjectFlags,
+    /// The name of the source, for a registry or broker of an import.
+    pub source: Option<Box<str>>,
     /// The revocations of a registry.
     pub revocations: Box<[pb::Revocations]>,
+}
+
+/// The fields of `ApplyRequest` that allow something for one object.
+#[derive(Debug, Default, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent flag")]
+pub struct ObjectFlags {
+    pub restore_revoked: bool,
+    pub overwrite: bool,
+    pub new_passwords: bool,
+    pub enables: bool,
 }
 
 impl Object {
@@ -162,7 +175,8 @@ impl Object {
             keys: Vec::new(),
             passwords: Vec::new(),
             prune_scope: pb::PruneScope::default(),
-            restores_revoked: false,
+            flags: ObjectFlags::default(),
+            source: None,
             revocations: Box::default(),
         }
     }
@@ -213,6 +227,8 @@ struct Parent {
     is_identified: bool,
     /// What `--prune` may remove from a device.
     device_scope: pb::PruneScope,
+    /// Whether the devices are rows of a table.
+    is_table: bool,
 }
 
 /// Fields shared by registries, devices and brokers.
@@ -289,6 +305,7 @@ impl FleetFile {
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),
             sessions_per_device: sessions::per_device(&mut fields, path, &mut self.errors),
             rules: rules.map(|rules| pb::RuleList { rules }),
+            seen: self.text(&mut fields, "seen", path).unwrap_or_default(),
             authorities,
         });
         let revocations = self.revocations(&mut fields, path);
@@ -298,7 +315,7 @@ impl FleetFile {
 
         self.registries += 1;
         let scope = format!("device of registry {}", self.registries);
-        let parent = Parent { word, scope, is_identified, device_scope };
+        let parent = Parent { word, scope, is_identified, device_scope, is_table: false };
         self.outputs(&mut fields, directory, path, &parent);
         self.devices(&mut fields, directory, path, &parent);
     }
@@ -346,7 +363,10 @@ impl FleetFile {
             let path = Path::Key(path, "topic_aliases");
             self.aliases(node, &common.id, &path)
         });
-        let disabled = self.flag(&mut fields, "disabled", path);
+        let mut disabled = self.flag(&mut fields, "disabled", path);
+        // An inventory may not know why a device is disabled, so the server decides whether a row enables it.
+        let enables = disabled.take_if(|is_disabled| parent.is_table && !*is_disabled).is_some();
+        let flags = ObjectFlags { enables, ..ObjectFlags::default() };
         let device_type = rules::device_type(&mut fields, path, &mut self.errors);
         self.check_unique(&mut common, parent.scope.clone(), path);
         let title = format!("device {}/{}", parent.word, common.word());
@@ -366,7 +386,7 @@ impl FleetFile {
         });
         if is_identified && parent.is_identified {
             let (object, prune_scope) = (Object::unlisted(location, title, message), parent.device_scope);
-            self.objects.push(Object { fields: locations, passwords: sources, prune_scope, ..object });
+            self.objects.push(Object { fields: locations, passwords: sources, prune_scope, flags, ..object });
         }
     }
 
@@ -392,6 +412,7 @@ impl FleetFile {
             scope: String::new(),
             is_identified: common.is_identified,
             device_scope: scope::OF_DEVICE,
+            is_table: false,
         };
         let EntityFields { location, fields: locations, sources, is_identified, .. } = common;
         let message = Message::Broker(pb::Broker {
@@ -405,6 +426,7 @@ impl FleetFile {
             created_at: common.created_at,
             log,
             retained,
+            seen: self.text(&mut fields, "seen", path).unwrap_or_default(),
             refused_publish,
             session_expiry_s: sessions.expiry_s,
             device_queue: sessions.device_queue,

@@ -50,6 +50,7 @@ pub(super) fn read<'a>(
         unknown_column(number, column, at(table.header_line), errors);
     }
     table.errors.iter().for_each(|(line, rule)| errors.add(at(*line), &Path::Root, rule));
+    table.unread_restrictions().iter().for_each(|(line, rule)| errors.add(at(*line), &Path::Root, rule));
     table.notes.iter().for_each(|(line, remark)| errors.note(at(*line), &Path::Root, remark));
     // A label or alias column sets the whole map for every device, even if the device's cells are empty.
     let fields = || table.columns.iter().flat_map(|column| &column.fields);
@@ -130,8 +131,8 @@ fn device<'a>(table: &DeviceTable<'a>, row: &DeviceRow<'a>, location: Location, 
         };
         entries.push(entry(key, Content::Word(cell.to_owned())));
     }
-    // A table never enables a device, because an inventory may not know that an operator has locked the device out.
-    device.extend(table.is_disabled(row).then(|| entry("disabled", Content::Word("true".to_owned()))));
+    let is_disabled = table.states_access().then(|| table.is_disabled(row));
+    device.extend(is_disabled.map(|it| entry("disabled", Content::Word(it.to_string()))));
     let maps = [("labels", labels), ("topic_aliases", aliases)].into_iter().zip(has_maps);
     device.extend(maps.filter(|(_, has)| *has).map(|((key, map), _)| entry(key, Content::Map(map))));
     if !certificate.is_empty() {

@@ -93,14 +93,6 @@ fn report_generated_usernames(devices: &[ImportedDevice], report: &mut ImportRep
     );
 }
 
-/// Whether a column's name suggests that it says which devices may connect.
-fn may_restrict(column: &str) -> bool {
-    const PARTS: [&str; 10] =
-        ["activ", "allow", "banned", "block", "delet", "disab", "enab", "expir", "revok", "status"];
-    let column = column.to_lowercase();
-    PARTS.iter().any(|part| column.contains(part))
-}
-
 fn names(table: &DeviceTable<'_>, field: &Field) -> NameMapper {
     let cells = table.rows.iter().flat_map(|row| table.cells(row));
     NameMapper::among(cells.filter(|(other, _)| *other == field).map(|(_, cell)| cell))
@@ -257,13 +249,12 @@ impl RowReader<'_> {
             "Import again with `--map FIELD=COLUMN` if one of them matters, for example `--map label.site=COLUMN`.",
             others.collect(),
         );
-        let skipped = table.columns.iter().filter(|it| it.fields.is_empty() && it.first_line.is_some());
         report.wider(
             WiderAccess::UnusedColumns,
             "Columns that may restrict access",
             "These columns are not imported, so every row becomes a device that can connect. Use `--map \
              enabled=COLUMN` or `--map disabled=COLUMN`, or remove the rows that must not connect.",
-            skipped.filter(|column| may_restrict(&column.name)).map(|column| code(&column.name)).collect(),
+            table.restricting_columns().map(|column| code(&column.name)).collect(),
         );
         report.missing(
             "Skipped or suspicious lines",

@@ -23,12 +23,12 @@ impl Catalog {
     ) -> Result<Outcome, Rejection> {
         let position = position.into();
         self.enter(self.stamp.term, position.index);
-        let result = self.dispatch(position, command, events);
+        let result = self.dispatch_outside(position, command, Timestamp::default(), events);
         self.finish_sweeps_of_reused_ids(events);
         result
     }
 
-    fn dispatch(
+    pub(super) fn dispatch(
         &mut self,
         position: LogPosition,
         command: Command,
@@ -46,6 +46,7 @@ impl Catalog {
                 return self.change_subscriptions(position, &input, events);
             }
             Command::Put(put) => return self.put(put, events).map(Outcome::Put),
+            Command::Attributed(change) => return self.apply_attributed(position, *change, events),
             Command::Part(part) => return self.add_part(part),
             Command::ChangeMailbox(change) => return self.change_mailbox(change, events),
             Command::ChangeAlarms(change) => return self.change_alarms(change, events),
@@ -121,8 +122,10 @@ impl Catalog {
             Change::DisableRegistry { id } => self.disable_registry(id, events),
             Change::EnableRegistry { id } => self.enable_registry(id),
             Change::CreateDevice(input) => self.create_device(at, input, events),
+            Change::CreateDisabledDevice(input) => self.create_disabled_device(at, input, events),
             Change::UpdateDevice(input) => self.update_device_by_operator(input, events),
-            Change::DeleteDevice { id } | Change::PruneDevice { id } => self.delete_device(at, id, events),
+            Change::DeleteDevice { id } => self.delete_device(at, id, events),
+            Change::PruneDevice { id } => self.prune_device(at, id, events),
             Change::CreateBroker(input) => self.create_broker(at, input, events),
             Change::UpdateBroker(input) => self.update_broker(input, events),
             Change::DeleteBroker { id } => self.delete_broker(id, events),

@@ -14,6 +14,7 @@ use super::alarms::alarm_change::AlarmChange;
 use super::clients::write_order::Delay;
 use super::device_commands::mailbox_change::MailboxChange;
 use super::entity::{Owner, TopicAliases};
+use super::fleet_files::file_write::FileWrite;
 use super::outgoing::output_table::OutputChange;
 use super::provisioning::identity_table::IdentityChange;
 use super::provisioning::provisioning_table::ProvisioningChange;
@@ -85,6 +86,8 @@ pub enum Command {
     DecideStrictness(Vec<([u8; 32], bool)>),
     /// Creates or updates an entity to match a fleet file.
     Put(Put),
+    /// Another command with its writer. From format 12 on.
+    Attributed(Box<AttributedChange>),
     /// A piece of a command that is too large for one entry.
     Part(CommandPart),
     /// Ends a persistent session and its connection. This and all following commands need at least format 3.
@@ -151,6 +154,33 @@ pub enum Command {
     },
 }
 
+/// Says who makes a change. From format 12 on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AttributedChange {
+    /// Gives the time of an outside change whose command has none.
+    Outside(Timestamp, Command),
+    /// A change by a fleet file. Without a command, it only records writers.
+    File(FileWrite, Option<Command>),
+}
+
+impl Command {
+    /// Whether the command has a write that needs a log entry of its own accord.
+    pub fn records_writers(&self) -> bool {
+        matches!(self, Self::Attributed(it) if matches!(&**it, AttributedChange::File(write, _) if write.records_anything()))
+    }
+
+    /// The command that this one attributes, or else this one.
+    pub fn unattributed(&self) -> &Self {
+        match self {
+            Self::Attributed(change) => match &**change {
+                AttributedChange::Outside(_, command) | AttributedChange::File(_, Some(command)) => command,
+                AttributedChange::File(_, None) => self,
+            },
+            _ => self,
+        }
+    }
+}
+
 /// A change made through the management API. It includes all nondeterministic inputs, such as the time and new IDs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mutation {
@@ -180,6 +210,8 @@ pub enum Change {
     EnableRegistry { id: RegistryId },
     /// Creates a device.
     CreateDevice(CreateDevice),
+    /// Creates a device that cannot connect. From format 12 on.
+    CreateDisabledDevice(CreateDevice),
     /// Changes fields of a device.
     UpdateDevice(UpdateDevice),
     /// Deletes a device with its credentials, aliases, stored messages and monitoring data.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::fleet_files::file_id::FileId;
 use super::resources::space_settings::SpaceSettings;
 use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, ExportId, FolderId, RegistryId};
@@ -187,6 +188,9 @@ pub struct Device {
     pub is_disabled: bool,
     /// Never changes.
     pub device_type: DeviceType,
+    /// The fleet file that created the device, and so the default writer of its parts. Never changes. From format 12
+    /// on.
+    pub file: FileId,
 }
 
 impl Device {

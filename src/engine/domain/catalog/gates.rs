@@ -163,4 +163,16 @@ impl Gate {
     /// Pending calls have their own quota, and finished ones are displaced before commands and never displace one.
     /// Before: calls and commands shared both limits.
     pub const SEPARATE_CALLS: Self = Self::since(12);
+/// Format 12, release 0.12.0: `apply` remembers who wrote last.
+impl Gate {
+    /// The catalog records the writer of each part, and keeps what a fleet file prunes. Pruning a device that was
+    /// disabled outside a fleet file counts as a deletion.
+    /// Before: only deleted devices and credentials left a trace.
+    pub const WRITERS: Self = Self::since(12);
+    /// A deleted password also leaves a tombstone for its hash.
+    /// Before: only for its name, which a later password could use and lose by a prune.
+    pub const HASH_TOMBSTONES: Self = Self::since(12);
+    /// CAs, issuers and authenticators admit no device or certificate that was deleted before the registry had them.
+    /// Before: only later deletions blocked a name or a certificate.
+    pub const PROVISIONING_READS_TOMBSTONES: Self = Self::since(12);
 }

@@ -14,6 +14,7 @@
 //! * [`gates`]: the rules that depend on the data format, and [`upgrade`]: what a switch of the format changes;
 //! * [`loading`]: from records back to a catalog;
 //! * [`resources`]: registries, devices, brokers, credentials, rules and API tokens;
+//! * [`fleet_files`]: who wrote what, and what `apply` may therefore change;
 //! * [`clients`]: admission, connections and stored messages;
 //! * [`session_state`]: persistent sessions, shared subscriptions and last wills;
 //! * [`endings`]: the end of many sessions, in pieces;
@@ -42,6 +43,7 @@ mod clients;
 mod device_commands;
 mod endings;
 mod fairness;
+mod fleet_files;
 mod loading;
 mod outgoing;
 mod provisioning;
@@ -65,10 +67,10 @@ pub use clients::retained::{BackfillSettings, DueMessage, RetainedReader};
 pub use clients::session_lookup::SessionRow;
 pub use clients::write_order::{Delay, Moment, TopicDigest, YieldsTo};
 pub use command::{
-    AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates, CloseSession,
-    Command, CommandPart, ConfigResend, CreateBroker, CreateDevice, CreateRegistry, Edits, EntriesPatch,
-    LastSeen, LogPosition, Mutation, NewExport, NewToken, OpenSession, SessionRequest, SetPermanent,
-    SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
+    AttributedChange, AttributesPatch, CertificateLocation, Change, ChangeSubscriptions, CleanCertificates,
+    CloseSession, Command, CommandPart, ConfigResend, CreateBroker, CreateDevice, CreateRegistry, Edits,
+    EntriesPatch, LastSeen, LogPosition, Mutation, NewExport, NewToken, OpenSession, SessionRequest,
+    SetPermanent, SetRules, TokenCondition, UpdateBroker, UpdateDevice, UpdateRegistry,
 };
 pub use device_commands::mailbox_change::{MailboxChange, MailboxStep};
 pub use endings::ending_table::{DeferredClose, Sweep, SweepScope};
@@ -77,6 +79,17 @@ pub use entity::{
     StoredMessage, StoredPublisher, TopicAliases,
 };
 pub use event::{Event, Outcome};
+pub use fleet_files::file_id::FileId;
+pub use fleet_files::file_write::FileWrite;
+pub use fleet_files::files::{FileListing, UnlistedFate};
+pub use fleet_files::merge::{AccessEffect, ListedRemoval, MergeReport, ObjectState};
+pub use fleet_files::merge_options::{MergeOptions, OverwriteScope, SkipRemedy, UnappliedPart};
+pub use fleet_files::pruned_table::{PrunedDevice, PrunedOwner};
+pub use fleet_files::stated_settings::StatedSettings;
+pub use fleet_files::writer_table::{
+    CLUSTER_SCOPE, FleetPart, KnownFile, OutsideChange, PartKind, PartWriter, PartWriters, ScopeFiles,
+    WriterItem,
+};
 pub use gates::Gate;
 pub use loading::{ImportError, LoadJob};
 pub use outgoing::output_table::OutputChange;

@@ -10,6 +10,8 @@ use super::clients::write_order::{Moment, TopicDigest};
 use super::command::CommandPart;
 use super::endings::ending_table::{DeferredClose, Sweep};
 use super::entity::{Broker, Device, Export, Owner, Registry, RegistryRules, StoredMessage};
+use super::fleet_files::pruned_table::PrunedOwner;
+use super::fleet_files::writer_table::WriterItem;
 use super::provisioning::provisioning_table::ProvisioningItem;
 use super::provisioning::revocation_table::RevocationBatch;
 use super::queues::spool_table::SpoolEntry;
@@ -96,6 +98,10 @@ pub enum Record {
     RestorableCertificate(FolderId, CertificateDigest),
     /// The key of a deleted device or credential, and the time of the deletion. From format 11 on.
     Tombstone(FolderId, [u8; 16], Timestamp),
+    /// A part of the table of writers. From format 12 on.
+    Writers(WriterItem),
+    /// What a fleet file has pruned. From format 12 on.
+    Pruned(Arc<PrunedOwner>),
     /// An idempotency key.
     Idempotency(Arc<IdempotencyRecord>),
     Token(Arc<ApiToken>),
@@ -293,6 +299,7 @@ impl Catalog {
         let tables = [
             self.registries.len() + self.devices.weight() + self.brokers.len() + self.space_credentials.len(),
             self.operations.len() + self.idempotency.len() + self.tokens.len() + self.tombstones.len(),
+            self.writers.scope_count() + self.pruned.len(),
             self.sessions.count() + self.persistent.count(),
             self.wills.table.len() + self.spool.entries.len() + self.alarms.count(),
         ];
@@ -329,6 +336,8 @@ impl Catalog {
                     .map(|(folder, digest)| Record::RestorableCertificate(folder.clone(), *digest)),
             )
             .chain(self.tombstones.iter().map(|(folder, key, at)| Record::Tombstone(folder.clone(), key, at)))
+            .chain(self.writers.items().map(Record::Writers))
+            .chain(self.pruned.iter().cloned().map(Record::Pruned))
     }
 
     fn records_of_queues(&self) -> impl Iterator<Item = Record> {

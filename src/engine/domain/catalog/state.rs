@@ -16,6 +16,8 @@ use super::device_commands::mailbox_table::Mailboxes;
 use super::endings::ending_table::EndingTable;
 use super::entity::{Broker, Export, Owner, Registry, RegistryRules, Resource};
 use super::fairness::usage_table::UsageTable;
+use super::fleet_files::pruned_table::PrunedTable;
+use super::fleet_files::writer_table::WriterTable;
 use super::gates::{FIRST_GATED_FORMAT, Gate};
 use super::outgoing::output_table::OutputTable;
 use super::provisioning::identity_table::IdentityTable;
@@ -73,6 +75,8 @@ pub struct Catalog {
     pub(super) operations: OperationTable,
     pub(super) restorable: RestorableCertificates,
     pub(super) tombstones: TombstoneTable,
+    pub(super) writers: WriterTable,
+    pub(super) pruned: PrunedTable,
     pub(super) idempotency: OrdMap<(SmolStr, IdempotencyKey), Arc<IdempotencyRecord>>,
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) messages: Messages,

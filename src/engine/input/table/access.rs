@@ -29,3 +29,13 @@ pub(super) fn is_disabled<'a>(table: &DeviceTable<'a>, row: &DeviceRow<'a>) -> R
     }
     Ok(is_disabled)
 }
+
+/// Whether a column's name suggests that it says which devices may connect.
+pub(super) fn may_restrict(column: &str) -> bool {
+    const PARTS: [&str; 12] = [
+        "activ", "allow", "banned", "block", "delet", "disab", "enab", "expir", "locked", "revok", "status",
+        "suspend",
+    ];
+    let column = column.to_lowercase();
+    PARTS.iter().any(|part| column.contains(part))
+}

@@ -115,6 +115,29 @@ impl<'a> DeviceTable<'a> {
         access::is_disabled(self, row).unwrap_or(true)
     }
 
+    /// Whether the table has a column `enabled` or `disabled`.
+    pub fn states_access(&self) -> bool {
+        self.columns.iter().flat_map(|it| &it.fields).any(|it| matches!(it, Field::Enabled | Field::Disabled))
+    }
+
+    /// The columns with values that are not read, although they may say which devices can connect.
+    pub fn restricting_columns(&self) -> impl Iterator<Item = &TableColumn> {
+        self.columns
+            .iter()
+            .filter(|it| it.fields.is_empty() && it.first_line.is_some() && access::may_restrict(&it.name))
+    }
+
+    /// An error for each of [`Self::restricting_columns`], for a reader that cannot map columns.
+    pub fn unread_restrictions(&self) -> Vec<LineMessage> {
+        let rule = |it: &TableColumn| {
+            format!(
+                "{}: the column is not read, so every row could connect; rename it to enabled, disabled or label.KEY, or remove it",
+                it.name
+            )
+        };
+        self.restricting_columns().map(|it| (self.header_line, rule(it))).collect()
+    }
+
     fn take(&mut self, header: &TableHeader, line: usize, cells: Vec<Cow<'a, str>>, is_last: bool) {
         let count = cells.len();
         let cells: Vec<_> =
@@ -180,6 +203,9 @@ impl<'a> DeviceTable<'a> {
 
     /// Warns if a tool appears to have rewritten `12` as `12.0`, which is a different username or label.
     fn note_whole_numbers(&mut self) {
+        if self.rows.is_empty() {
+            return;
+        }
         let mut has_others = vec![false; self.columns.len()];
         for (column, cell) in self.rows.iter().flat_map(|row| &row.cells) {
             has_others[*column] |= !spreadsheet::is_whole_with_point(cell.trim());

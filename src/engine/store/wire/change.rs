@@ -33,6 +33,7 @@ pub(super) fn change_to_wire(change: &Change) -> WireChange {
         Change::DisableRegistry { id } => WireChange::DisableRegistry(id.to_string()),
         Change::EnableRegistry { id } => WireChange::EnableRegistry(id.to_string()),
         Change::CreateDevice(input) => WireChange::CreateDevice(create_device_to_wire(input)),
+        Change::CreateDisabledDevice(input) => WireChange::CreateDisabledDevice(create_device_to_wire(input)),
         Change::UpdateDevice(input) => {
             let pairs = input.topic_aliases.as_ref().map(aliases_to_wire);
             WireChange::UpdateDevice(pb::UpdateDevice {
@@ -94,6 +95,9 @@ pub(super) fn change_from_wire(change: WireChange) -> Result<Change, WireError> 
         WireChange::DisableRegistry(id) => Change::DisableRegistry { id: RegistryId::new(id) },
         WireChange::EnableRegistry(id) => Change::EnableRegistry { id: RegistryId::new(id) },
         WireChange::CreateDevice(input) => Change::CreateDevice(create_device_from_wire(input)?),
+        WireChange::CreateDisabledDevice(input) => {
+            Change::CreateDisabledDevice(create_device_from_wire(input)?)
+        }
         WireChange::UpdateDevice(input) => Change::UpdateDevice(UpdateDevice {
             id: DeviceId::new(input.id),
             attributes: patch_from_wire(required(input.attributes, "attributes")?)?,

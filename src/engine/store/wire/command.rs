@@ -1,5 +1,6 @@
 //! Encodes and decodes catalog commands for the Raft log.
 
+use super::writers::{attributed_from_wire, attributed_to_wire};
 use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
@@ -76,6 +77,7 @@ pub fn encode_command(command: &Command, format: u32) -> Bytes {
         Command::CleanCertificates(clean) => Body::CleanCertificates(clean_to_wire(clean)),
         Command::DecideStrictness(decisions) => Body::DecideStrictness(decisions_to_wire(decisions)),
         Command::Put(put) => Body::Put(put_to_wire(put)),
+        Command::Attributed(change) => Body::Attributed(attributed_to_wire(change, format)),
         Command::Part(part) => Body::Part(part_to_wire(part)),
         Command::DeleteSession { id } => Body::DeleteSession(id_to_wire(*id)),
         Command::ChangeOutput(change) => Body::ChangeOutput(output_change_to_wire(change)),
@@ -151,7 +153,7 @@ pub fn decode_command(bytes: Bytes, newest: u32) -> Result<(Command, u32), WireE
     Ok((command_from_wire(required(command.body, "command body")?)?, command.version))
 }
 
-fn command_from_wire(body: Body) -> Result<Command, WireError> {
+pub(super) fn command_from_wire(body: Body) -> Result<Command, WireError> {
     Ok(match body {
         Body::Mutate(mutation) => Command::Mutate(mutation_from_wire(mutation)?),
         Body::CreateToken(new) => Command::CreateToken(NewToken {
@@ -175,6 +177,7 @@ fn command_from_wire(body: Body) -> Result<Command, WireError> {
         Body::CleanCertificates(clean) => Command::CleanCertificates(clean_from_wire(clean)?),
         Body::DecideStrictness(list) => decisions_from_wire(&list)?,
         Body::Put(put) => Command::Put(put_from_wire(put)?),
+        Body::Attributed(change) => attributed_from_wire(change)?,
         Body::Part(part) => Command::Part(part_from_wire(&part)),
         Body::DeleteSession(id) => Command::DeleteSession { id: id_from_wire(Some(id))? },
         Body::ChangeOutput(change) => Command::ChangeOutput(output_change_from_wire(change)?),

@@ -89,6 +89,7 @@ fn unusual_device(device: &Device) -> Arc<Device> {
         labels: Labels::parse([("a", ""), ("b", "2")]).unwrap(),
         topic_aliases: [("short".into(), "$devices/d/events".into())].into(),
         is_disabled: true,
+        file: crate::domain::catalog::FileId(0x8765_4321),
         device_type: DeviceType::Service,
         ..device.clone()
     })

@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`resource`] and [`rules`] encode values. [`command`] is the envelope for the commands in [`change`],
 //! [`put`], [`session`], [`persistent`], [`partitions`], [`outputs`], [`identity`], [`external`], [`mailbox`],
-//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`], [`delayed`], [`alarms`] and [`quotas`].
+//! [`provisioning`], [`revocations`], [`rollouts`], [`silence`], [`delayed`], [`alarms`], [`quotas`] and [`writers`].
 //! [`operation`] encodes the API's record of a change, and
 //! [`snapshot`] the whole catalog with its [`endings`]. [`queue`], [`queue_request`] and [`exchanges`] encode the data
 //! of partitions. [`loading`] runs the threads that turn decoded records into a catalog. [`per_device`] decodes
@@ -42,6 +42,7 @@ mod session;
 mod silence;
 mod snapshot;
 mod stored_command;
+mod writers;
 
 #[cfg(test)]
 mod decoder_tests;

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use crate::domain::catalog::FileId;
 use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 
@@ -126,6 +127,7 @@ fn device(mut fields: Fields<'_>) -> Option<Arc<Device>> {
             .collect(),
         is_disabled: fields.varint::<u64>(8)? != 0,
         device_type: device_type_from_wire(fields.varint(250)?).ok()?,
+        file: FileId(fields.varint(410)?),
     };
     fields.finish(Arc::new(device))
 }

@@ -16,7 +16,7 @@ use super::resource::{
 use super::rules::{list_to_wire, rules_from_wire};
 use super::{WireError, required};
 use crate::domain::catalog::{
-    PrunableKind, Put, PutAttributes, PutAuthorities, PutCredentials, PutEntity, RegistryReference,
+    FileId, PrunableKind, Put, PutAttributes, PutAuthorities, PutCredentials, PutEntity, RegistryReference,
 };
 use crate::domain::id::{FolderId, OperationId, RegistryId};
 use pb::put::Entity;
@@ -75,6 +75,7 @@ fn attributes_to_wire(attributes: &PutAttributes) -> pb::PutAttributes {
         refused_publish: attributes.refused_publish.map(refused_publish_to_wire),
         sessions: settings_patch_to_wire(&attributes.sessions),
         new_session_expiry_s: attributes.new_session_expiry_s,
+        file: attributes.file.0,
     }
 }
 
@@ -90,6 +91,7 @@ fn attributes_from_wire(attributes: pb::PutAttributes) -> Result<PutAttributes, 
         refused_publish: attributes.refused_publish.map(refused_publish_from_wire).transpose()?,
         sessions: settings_patch_from_wire(attributes.sessions)?,
         new_session_expiry_s: attributes.new_session_expiry_s,
+        file: FileId(attributes.file),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::domain::catalog::FileId;
 use bytes::Bytes;
 use rookery_proto::rookery::storage::v1 as pb;
 use smol_str::SmolStr;
@@ -174,6 +175,7 @@ pub(super) fn device_to_wire(device: &Device) -> pb::Device {
         labels: labels_to_wire(&device.labels),
         topic_aliases: aliases_to_wire(&device.topic_aliases),
         disabled: device.is_disabled,
+        file: device.file.0,
         device_type: device_type_to_wire(device.device_type),
     }
 }
@@ -188,6 +190,7 @@ pub(super) fn device_from_wire(device: pb::Device) -> Result<Device, WireError> 
         labels: labels_from_wire(device.labels),
         topic_aliases: aliases_from_wire(device.topic_aliases),
         is_disabled: device.disabled,
+        file: FileId(device.file),
         device_type: device_type_from_wire(device.device_type)?,
     })
 }

@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read, Write};
 use std::sync::Arc;
 
+use super::writers::{pruned_from_wire, pruned_to_wire, writer_item_from_wire, writer_item_to_wire};
 use bytes::Bytes;
 use prost::Message as _;
 use rookery_proto::rookery::storage::v1 as pb;
@@ -355,6 +356,8 @@ fn record_to_wire(record: &Record) -> Item {
         }
         Record::Onboarding { registry, item } => Item::Onboarding(provisioning_item_to_wire(registry, item)),
         Record::Revocations(batch) => Item::Revocations(revocation_batch_to_wire(batch)),
+        Record::Writers(item) => Item::Writers(writer_item_to_wire(item)),
+        Record::Pruned(pruned) => Item::Pruned(pruned_to_wire(pruned)),
         Record::LastWill(index) => Item::LastWill(*index),
         Record::Will(will) => Item::Will(pending_will_to_wire(will)),
         Record::Spooled { stamp, entry } => Item::Spooled(spooled_to_wire(*stamp, entry)),
@@ -447,6 +450,8 @@ pub(super) fn record_from_wire(item: Item) -> Result<Record, WireError> {
         Item::RolloutRecords(records) => rollout_records_from_wire(records)?,
         Item::Onboarding(item) => provisioning_item_from_wire(item)?,
         Item::Revocations(batch) => Record::Revocations(revocation_batch_from_wire(batch)?),
+        Item::Writers(item) => writer_item_from_wire(item)?,
+        Item::Pruned(pruned) => pruned_from_wire(pruned)?,
         Item::LastWill(index) => Record::LastWill(index),
         Item::Will(will) => Record::Will(Arc::new(pending_will_from_wire(will)?)),
         Item::Spooled(entry) => spooled_from_wire(entry)?,

@@ -260,6 +260,17 @@ impl Messages {
         };
     }
 
+    /// The stored messages on a device's own topics.
+    pub(in crate::domain::catalog) fn of_device(
+        &self,
+        registry: &RegistryId,
+        device: &DeviceId,
+    ) -> impl Iterator<Item = Arc<StoredMessage>> {
+        let (space, prefix) = (SpaceId::Registry(registry.clone()), format!("{DEVICES}/{device}/"));
+        let rows = self.by_space.get(&space).into_iter().flat_map(|topics| topics.rows_under(&prefix));
+        rows.filter_map(|row| self.get(&space, &row.topic())).collect::<Vec<_>>().into_iter()
+    }
+
     /// Removes the stored messages on a deleted device's topics (U-T21). Also removes the device's retained messages on
     /// custom topics, unless another publisher has replaced them.
     pub(in crate::domain::catalog) fn remove_device(&mut self, registry: &RegistryId, device: &DeviceId) {

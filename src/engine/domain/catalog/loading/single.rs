@@ -51,6 +51,8 @@ impl Catalog {
             }
             Record::RestorableCertificate(folder, digest) => self.restorable.insert(folder, digest),
             Record::Tombstone(folder, key, at) => self.tombstones.insert(&folder, key, at),
+            Record::Writers(item) => self.writers.insert(item),
+            Record::Pruned(pruned) => self.pruned.insert(pruned),
             Record::ClearedTopic(digest, written) => self.messages.cleared.insert(digest, written),
             Record::Token(token) => self.insert_checked_token(&token)?,
             Record::Silence(item) => self.insert_silence_item(item)?,

@@ -144,6 +144,9 @@ impl Catalog {
             return Err(ProvisioningError::Blocked.into());
         }
         let device = self.external_device(registry, &claimed.name);
+        if device.is_none() && self.is_deleted_name(registry, &claimed.name) {
+            return Err(ProvisioningError::Blocked.into());
+        }
         // Otherwise a device's token that carries the name of a service would get the permissions of that service.
         if device.is_some_and(|device| device.device_type != admission.device_type) {
             return Err(ProvisioningError::NameTaken.into());

@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 
 use super::external_table::{ExternalRecord, ExternalTable};
 use crate::domain::authority::{Applicant, Authority};
+use crate::domain::catalog::entity::Device;
 use crate::domain::credential::CertificateDigest;
 use crate::domain::device_naming::FieldValues;
 use crate::domain::device_type::DeviceType;
@@ -101,6 +102,37 @@ impl Provisioning {
             self.name_of_device.insert(provisioned.device.clone(), name.clone());
         }
         self.names.insert(name, record);
+    }
+
+    /// The records that deleting a device removes or blocks.
+    pub(in crate::domain::catalog) fn items_of(&self, device: &Device) -> Vec<ProvisioningItem> {
+        let external = self.external.records.get(&device.id);
+        let of_owner = external.and_then(|it| it.owner.as_ref()).map(|it| &it.name);
+        let names = self.name_of_device.get(&device.id).into_iter().chain([&device.name]).chain(of_owner);
+        names
+            .filter(|name| !name.is_empty())
+            .map(|name| {
+                ProvisioningItem::Name(name.clone(), self.names.get(name).cloned().unwrap_or_default())
+            })
+            .chain(self.stripped.contains(&device.id).then(|| ProvisioningItem::Stripped(device.id.clone())))
+            .chain(external.map(|it| ProvisioningItem::External(device.id.clone(), it.clone())))
+            .collect()
+    }
+
+    /// Puts back one of [`Self::items_of`], unless another device has taken the name meanwhile.
+    pub(in crate::domain::catalog) fn restore(&mut self, item: ProvisioningItem) {
+        match item {
+            ProvisioningItem::Name(name, record) if self.names.get(&name).is_some_and(|it| it.is_blocked) => {
+                self.put_name(name, record)
+            }
+            ProvisioningItem::Stripped(device) => drop(self.stripped.insert(device)),
+            ProvisioningItem::External(device, record)
+                if record.owner.as_ref().is_none_or(|it| !self.external.by_name.contains_key(&it.name)) =>
+            {
+                self.external.put(device, record)
+            }
+            _ => {}
+        }
     }
 
     /// Does not touch a name that belongs to a provisioned device.

@@ -86,6 +86,27 @@ impl Catalog {
         ProvisioningBlocks { certificates, names, dates }
     }
 
+    /// The blocks that a registry lacks. A name that it has a record of was unblocked or provisioned, and stays so.
+    pub fn missing_blocks(&self, registry: &RegistryId, blocks: &ProvisioningBlocks) -> ProvisioningBlocks {
+        let mut missing = blocks.clone();
+        if let Some(known) =
+            self.provisioning.get(registry).filter(|_| self.registries.contains_key(registry))
+        {
+            let holders: Vec<_> = known
+                .authorities
+                .iter()
+                .flat_map(|it| self.provisioning.of_key(it.key_digest))
+                .chain([known])
+                .collect();
+            missing.certificates.retain(|digest| holders.iter().all(|it| !it.retired.contains(digest)));
+            missing.names.retain(|name| !known.names.contains_key(name));
+            missing.dates.retain(|(name, at)| {
+                known.names.get(name).is_none_or(|it| it.provisioned.is_none() && it.not_before_s < Some(*at))
+            });
+        }
+        missing
+    }
+
     /// Whether a certificate was revoked in this registry, or in another one that has or had one of its CAs.
     pub(in crate::domain::catalog) fn is_revoked_in(
         &self,
@@ -122,6 +143,10 @@ impl Catalog {
                 let place = all.iter().position(|authority| authority.name == name);
                 all.remove(place.ok_or_else(|| not_found(Resource::Authority, &name))?);
                 self.set_authorities(registry, all)
+            }
+            ProvisioningChange::Unblock(name) if self.is_deleted_name(registry, &name) => {
+                self.provisioning.get_or_insert(registry).put_name(name, NameRecord::default());
+                Ok(())
             }
             ProvisioningChange::Unblock(name) => {
                 self.existing_registry(registry)?;
@@ -206,12 +231,14 @@ impl Catalog {
     ) -> Result<Option<&Arc<Device>>, ProvisioningError> {
         let known = self.provisioning.get(registry).ok_or(ProvisioningError::NoAuthority)?;
         let record = known.names.get(&applicant.name).cloned().unwrap_or_default();
-        if record.is_blocked {
+        if record.is_blocked || self.is_deleted_name(registry, &applicant.name) {
             return Err(ProvisioningError::Blocked);
         }
         let marks = [applicant.certificate.digest, identity(&applicant.certificate)];
         let holders = || self.provisioning.of_key(applicant.key_digest);
-        if holders().any(|holder| marks.iter().any(|mark| holder.retired.contains(mark))) {
+        if holders().any(|holder| marks.iter().any(|mark| holder.retired.contains(mark)))
+            || self.is_deleted_certificate(registry, &applicant.certificate.digest)
+        {
             return Err(ProvisioningError::Removed);
         }
         let begins = Some(applicant.not_before_s);

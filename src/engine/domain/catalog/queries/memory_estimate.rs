@@ -49,7 +49,7 @@ impl Catalog {
         ] {
             parts.add(part, count as u64 * item_bytes);
         }
-        parts.add(Devices, self.devices.device_bytes());
+        parts.add(Devices, self.devices.device_bytes() + self.writers.memory_bytes() + self.pruned.bytes);
         parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.topic_list_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());

@@ -97,6 +97,8 @@ impl Catalog {
         self.check_has_no_identity_source(&SpaceId::Broker(id.clone()))?;
         self.remove_credentials(&Owner::Broker(id.clone()));
         self.remove_messages_of(&SpaceId::Broker(id.clone()));
+        self.writers.remove(id.as_str());
+        self.pruned.remove(id.as_str());
         self.take_out_broker(&broker);
         let principal = Principal::Broker(id.clone());
         self.end_sessions_of(&principal, events);

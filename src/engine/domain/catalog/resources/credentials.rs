@@ -107,6 +107,11 @@ impl Catalog {
         }
     }
 
+    /// The registry, device or broker that has a certificate.
+    pub fn holder_of_certificate(&self, digest: &CertificateDigest) -> Option<Owner> {
+        self.index.certificates.get(digest)
+    }
+
     /// The number of certificates.
     pub fn certificate_count(&self) -> usize {
         self.index.certificates.len()

@@ -4,15 +4,20 @@
 //! The latest removal of an item decides. The operation history has the recent ones, and a deletion leaves tombstones
 //! when its operation goes.
 
+use smol_str::SmolStr;
+
+use super::new_credentials::{NewCertificate, NewPassword};
 use super::operation::{Operation, OperationMetadata, Removal};
 use super::put_command::Put;
 use super::removal_index::{RemovalKey, certificate_key, owner_keys, password_key};
+use super::removals::hash_digest;
 use super::revivals::{PutSubject, Revivals, Revived};
-use crate::domain::catalog::entity::Resource;
+use crate::domain::catalog::entity::{Owner, Resource};
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::state::Catalog;
 use crate::domain::credential::CertificateDigest;
-use crate::domain::id::PasswordId;
+use crate::domain::hex;
+use crate::domain::id::{DeviceId, PasswordId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// A device counts as the content of a deleted registry if it was deleted at most this long before the registry.
@@ -29,16 +34,28 @@ impl Catalog {
         if *found == Revivals::default() && !self.tombstones.has_any_in(subject.folder) {
             return Deletions::new();
         }
-        let held = self.passwords_of(&subject.owner).unwrap_or_default();
-        let passwords = put.credentials.passwords.iter().map(|it| &it.id);
-        let passwords: Vec<_> = passwords
-            .filter(|id| held.iter().all(|it| it.id != **id) && generated.iter().all(|it| it != id.as_str()))
-            .collect();
-        let is_unaffected = subject.exists && passwords.is_empty();
-        let removals = if is_unaffected { Vec::new() } else { self.removals_of(&subject) };
-        if let Some(at) = self.deletion_of_device(&subject, &removals) {
-            return vec![(Revived::Device, Some(at))];
+        let deleted_at =
+            (!subject.exists).then(|| self.deletion_of_device(&subject, &self.removals_of(&subject)));
+        match deleted_at.flatten() {
+            Some(at) => vec![(Revived::Device, Some(at))],
+            None => self.credential_deletions(put, found, generated),
         }
+    }
+
+    /// As [`Self::deletions`], for the credentials alone.
+    pub(in crate::domain::catalog) fn credential_deletions(
+        &self,
+        put: &Put,
+        found: &Revivals,
+        generated: &[String],
+    ) -> Deletions {
+        let Some(subject) = self.subject_of(put) else { return Deletions::new() };
+        let held = self.passwords_of(&subject.owner).unwrap_or_default();
+        let is_added = |new: &&NewPassword| {
+            held.iter().all(|it| it.id != new.id) && generated.iter().all(|it| it != new.id.as_str())
+        };
+        let passwords: Vec<_> = put.credentials.passwords.iter().filter(is_added).collect();
+        let removals = if passwords.is_empty() { Vec::new() } else { self.removals_of(&subject) };
         // Operations before format 7 have no removal, and recorded only explicit deletions.
         let without_removal = |item: &Revived| found.revived.iter().find(|it| it.0 == *item).map(|it| it.1);
         let mut deletions = Deletions::new();
@@ -54,15 +71,117 @@ impl Catalog {
                 found.revoked.contains(certificate) && !found.pruned.contains(&certificate.fingerprint);
             deletions.extend((at.is_some() || is_revoked).then_some((item, at)));
         }
-        for id in passwords {
+        for password in passwords {
+            let id = &password.id;
             let item = Revived::Password(id.clone());
             let at = match removals.iter().find(|(_, it)| it.passwords.iter().any(|it| it.id == *id)) {
                 Some(latest) => self.explicit_at(*latest),
                 None => self.tombstone_of(&subject, Some(id)).or_else(|| without_removal(&item)),
             };
-            deletions.extend(at.map(|at| (item, Some(at))));
+            deletions.extend(
+                at.or_else(|| self.deletion_of_hash(&subject, &removals, password))
+                    .map(|at| (item, Some(at))),
+            );
         }
         deletions
+    }
+
+    /// When this very hash was deleted. Its name may have been used for another password and pruned since.
+    fn deletion_of_hash(
+        &self,
+        subject: &PutSubject<'_>,
+        removals: &[(&Operation, &Removal)],
+        password: &NewPassword,
+    ) -> Option<Timestamp> {
+        let digest = hash_digest(&password.hash);
+        match removals.iter().find(|(_, it)| it.passwords.iter().any(|it| it.hash_digest == digest)) {
+            Some(latest) => self.explicit_at(*latest),
+            None => self.tombstone_of(subject, Some(&hash_id(&digest))),
+        }
+    }
+
+    /// Whether a put for a deleted device has credentials, and none of them can be the deleted device's. A password in
+    /// `generated` must have a new name, or an unchanged file would create the device again, unless `is_vouched`.
+    pub(in crate::domain::catalog) fn is_replacement(
+        &self,
+        put: &Put,
+        generated: &[String],
+        is_vouched: bool,
+    ) -> bool {
+        let Some(subject) = self.subject_of(put) else { return false };
+        let (removals, listed) = (self.removals_of(&subject), &put.credentials);
+        let is_new_certificate = |it: &NewCertificate| {
+            let key = certificate_key(subject.folder, &it.digest);
+            self.operations.removals.find(key).next().is_none()
+                && self.tombstones.get(subject.folder, &key).is_none()
+                && !self.restorable.contains(subject.folder, &it.digest)
+                && !subject.registry.is_some_and(|registry| self.is_revoked_in(&registry.id, it))
+        };
+        let is_new_password = |id: &PasswordId| {
+            generated.iter().any(|it| it == id.as_str())
+                && removals.iter().flat_map(|(_, it)| &it.passwords).all(|it| it.id != *id)
+                && self.tombstone_of(&subject, Some(id)).is_none()
+        };
+        // An operation from before format 7 does not list the credentials that it has deleted.
+        let is_described = !removals.is_empty() || self.tombstone_of(&subject, None).is_some();
+        is_described
+            && listed.certificates.len() + listed.passwords.len() > 0
+            && listed.certificates.iter().all(is_new_certificate)
+            && (is_vouched || listed.passwords.iter().all(|it| is_new_password(&it.id)))
+    }
+
+    /// When a device was pruned from this very registry, if it then had one of these passwords.
+    pub(in crate::domain::catalog) fn pruned_with_password(
+        &self,
+        subject: &PutSubject<'_>,
+        ids: &[String],
+    ) -> Option<Timestamp> {
+        let registry = subject.registry.filter(|_| !ids.is_empty())?;
+        let removals = self.removals_of(subject);
+        let (operation, removal) =
+            removals.iter().find(|(it, _)| matches!(it.metadata, OperationMetadata::DeleteDevice { .. }))?;
+        let is_same_registry = removal.registry.as_ref().is_some_and(|(id, _)| *id == registry.id)
+            && self.last_deleted_at(registry.id.as_str()) < Some(operation.created_at);
+        let had_one = removal.passwords.iter().any(|it| ids.iter().any(|id| id == it.id.as_str()));
+        (removal.is_pruned_device && is_same_registry && had_one).then_some(operation.created_at)
+    }
+
+    /// The caller who removed something of a put's entity at this time, while the history has the operation.
+    pub fn removed_by(&self, put: &Put, at: Timestamp) -> Option<SmolStr> {
+        let removals = self.removals_of(&self.subject_of(put)?);
+        removals.iter().find(|(it, _)| it.created_at == at).map(|(it, _)| it.created_by.clone())
+    }
+
+    /// Whether a device with this name was deleted while its registry had no CA, issuer or authenticator to block the
+    /// name for. Any record of the name is newer, and decides.
+    pub(in crate::domain::catalog) fn is_deleted_name(&self, registry: &RegistryId, name: &str) -> bool {
+        let Some(registry) = self.registry(registry.as_str()) else { return false };
+        let subject = PutSubject {
+            owner: Owner::Device(DeviceId::new("")),
+            name,
+            folder: &registry.attributes.folder_id,
+            registry: Some(registry),
+            exists: false,
+            is_by_name: true,
+        };
+        self.has(Gate::PROVISIONING_READS_TOMBSTONES)
+            && self.name_record(&registry.id, name).is_none()
+            && self.device_by_name(&registry.id, name).is_none()
+            && self.deletion_of_device(&subject, &self.removals_of(&subject)).is_some()
+    }
+
+    /// Whether a certificate was deleted in the folder of a registry, alone or with its owner.
+    pub(in crate::domain::catalog) fn is_deleted_certificate(
+        &self,
+        registry: &RegistryId,
+        digest: &CertificateDigest,
+    ) -> bool {
+        let folder =
+            self.folder_of_id(registry.as_str()).filter(|_| self.has(Gate::PROVISIONING_READS_TOMBSTONES));
+        folder.is_some_and(|folder| match self.last_removal_of(folder, digest) {
+            Some(latest) => self.explicit_at(latest).is_some(),
+            None => self.tombstones.get(folder, &certificate_key(folder, digest)).is_some(),
+        })
     }
 
     /// How many tombstones full folders have dropped since this node loaded the catalog.
@@ -126,7 +245,7 @@ impl Catalog {
         };
         let (folder, at) = (&removal.folder_id, operation.created_at);
         let is_explicit = self.explicit_at((operation, removal)).is_some();
-        for key in tombstone_keys(operation, removal) {
+        for key in tombstone_keys(operation, removal, self.has(Gate::HASH_TOMBSTONES)) {
             match is_explicit {
                 true => self.tombstones.insert(folder, key, at),
                 false => self.tombstones.remove_up_to(folder, key, at),
@@ -148,14 +267,22 @@ impl Catalog {
 }
 
 /// One key for each way in which a fleet file can list what an operation removed.
-fn tombstone_keys(operation: &Operation, removal: &Removal) -> Vec<RemovalKey> {
+fn tombstone_keys(operation: &Operation, removal: &Removal, with_hashes: bool) -> Vec<RemovalKey> {
     let registry = removal.registry.as_ref().map(|(id, name)| (id.as_str(), name.as_str()));
     let owner = owner_keys(&removal.folder_id, operation.metadata.entity_id(), &removal.name, registry);
     let mut keys: Vec<_> =
         removal.certificates.iter().map(|it| certificate_key(&removal.folder_id, it)).collect();
     keys.extend(removal.passwords.iter().flat_map(|it| owner.iter().map(|key| password_key(key, &it.id))));
+    for password in removal.passwords.iter().filter(|_| with_hashes) {
+        keys.extend(owner.iter().map(|key| password_key(key, &hash_id(&password.hash_digest))));
+    }
     if matches!(operation.metadata, OperationMetadata::DeleteDevice { .. }) {
         keys.extend(owner);
     }
     keys
+}
+
+/// Stands for a password's hash in a tombstone. It is longer than any real ID.
+fn hash_id(digest: &[u8; 32]) -> PasswordId {
+    PasswordId::new(hex::encode(digest))
 }

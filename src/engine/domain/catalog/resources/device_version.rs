@@ -43,11 +43,13 @@ impl DeviceDelta {
             topic_aliases,
             is_disabled,
             device_type,
+            file,
         } = device;
         let is_same_device = *id == base.id
             && *registry_id == base.registry_id
             && *created_at == base.created_at
-            && *device_type == base.device_type;
+            && *device_type == base.device_type
+            && *file == base.file;
         if !is_same_device || *name != base.name || *topic_aliases != base.topic_aliases {
             return None;
         }

@@ -6,9 +6,10 @@ use super::operation::{OperationMetadata, OperationResponse};
 use super::registries::{Changed, check_count};
 use crate::domain::alarm::event::AlarmClearReason;
 use crate::domain::catalog::clients::session_lookup::SessionLookup;
-use crate::domain::catalog::command::{CreateDevice, UpdateDevice};
+use crate::domain::catalog::command::{AttributesPatch, CreateDevice, UpdateDevice};
 use crate::domain::catalog::entity::{Device, Owner, Resource, TopicAliases};
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::fleet_files::file_id::FileId;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::id::DeviceId;
@@ -42,14 +43,33 @@ impl Catalog {
             topic_aliases,
             is_disabled: false,
             device_type: input.device_type,
+            file: FileId::NONE,
         });
         device.check_may_have_its_aliases()?;
         self.insert_device(&device);
         self.forget_predecessor(&device);
+        self.pruned.remove_namesakes(&device);
         self.insert_new_credentials(&Owner::Device(id.clone()), at, input.credentials);
         events.push(Event::NamesChanged { registry: device.registry_id.clone() });
         self.note_lifecycle((&device.registry_id, &id), LifecycleKind::Created, Some(at), None, events);
         Ok((OperationMetadata::CreateDevice { id }, OperationResponse::Device(device.into())))
+    }
+
+    pub(in crate::domain::catalog) fn create_disabled_device(
+        &mut self,
+        at: Timestamp,
+        input: CreateDevice,
+        events: &mut Vec<Event>,
+    ) -> Changed {
+        let id = input.id.clone();
+        let (metadata, _) = self.create_device(at, input, events)?;
+        let disabling = UpdateDevice {
+            id,
+            attributes: AttributesPatch::default(),
+            topic_aliases: None,
+            disabled: Some(true),
+        };
+        Ok((metadata, self.update_device(disabling, events)?.1))
     }
 
     /// Inserts a device into the table and its indices. The registry must exist. An earlier version of the device must
@@ -194,6 +214,8 @@ impl Catalog {
         self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);
         self.unindex_device(&device);
         self.devices.remove(&id);
+        self.writers.remove(id.as_str());
+        self.pruned.remove_namesakes(&device);
         events.push(Event::EntityDeleted { principal });
         events.push(Event::NamesChanged { registry: registry_id });
         Ok((OperationMetadata::DeleteDevice { id }, OperationResponse::Empty))

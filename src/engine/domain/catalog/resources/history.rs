@@ -124,6 +124,7 @@ impl Catalog {
     /// Removes some expired operations and idempotency keys. Ticks count running time, so that a clock that jumps
     /// ahead does not erase the history.
     pub(in crate::domain::catalog) fn expire_history(&mut self, now: Timestamp) {
+        self.pruned.expire(now);
         let Some(retention_s) = self.tick_retention_s() else { return };
         let count_max = REMOVED_PER_TICK_MAX.get();
         self.remove_expired_operations(count_max, |catalog, at| {
@@ -153,6 +154,7 @@ impl Catalog {
 
     /// Removes a bounded number of expired operations and idempotency keys.
     fn forget_expired(&mut self, now: Timestamp) {
+        self.pruned.expire(now);
         let CatalogLimits { operation_retention_s, idempotency_retention_s, .. } = self.limits;
         self.remove_expired_operations(REMOVED_PER_MUTATION_MAX, |_, at| {
             is_expired(at, operation_retention_s, now)

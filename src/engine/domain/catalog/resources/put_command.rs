@@ -4,6 +4,7 @@ use smol_str::SmolStr;
 
 use super::new_credentials::{NewCertificate, NewPassword};
 use crate::domain::catalog::entity::TopicAliases;
+use crate::domain::catalog::fleet_files::file_id::FileId;
 use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
 use crate::domain::catalog::resources::space_settings::SpaceSettingsPatch;
 use crate::domain::device_type::DeviceType;
@@ -46,8 +47,10 @@ pub struct PutAttributes {
     pub refused_publish: Option<RefusedPublish>,
     /// Only for registries and brokers.
     pub sessions: SpaceSettingsPatch,
-    /// The session expiry of a new registry or broker, unless `sessions` specifies one. The store sets this.
+    /// The session expiry of a new registry or broker, unless `sessions` specifies one. The merge sets this.
     pub new_session_expiry_s: u32,
+    /// The fleet file that a new device belongs to. From format 12 on.
+    pub file: FileId,
 }
 
 /// Credentials to add if they are missing. Certificates are matched by digest, and passwords by ID.

@@ -115,6 +115,7 @@ impl Catalog {
         self.rules.remove(&id);
         self.index.labels.set_keys(&id, &BTreeSet::new());
         self.change_rollouts_of(&id, Vec::clear);
+        self.forget_writers_of_registry(&id);
         self.provisioning.remove(&id);
         self.silence.watching.remove(&id);
         self.take_out_registry(&registry);

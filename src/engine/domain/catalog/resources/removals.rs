@@ -20,7 +20,9 @@ impl Catalog {
             Change::DeleteRegistry { id } => whole(Owner::Registry(id.clone())),
             Change::DeleteDevice { id } => whole(Owner::Device(id.clone())),
             Change::PruneDevice { id } => {
-                whole(Owner::Device(id.clone())).map(|it| Removal { is_pruned_device: true, ..it })
+                // No revert may bring back a device that an operator has locked out.
+                let is_pruned_device = !self.writers.is_disabled_outside(id.as_str());
+                whole(Owner::Device(id.clone())).map(|it| Removal { is_pruned_device, ..it })
             }
             Change::DeleteBroker { id } => whole(Owner::Broker(id.clone())),
             Change::DeleteCertificate { owner, fingerprint } => {

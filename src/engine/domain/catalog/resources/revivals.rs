@@ -37,15 +37,15 @@ pub struct Revivals {
 }
 
 /// The entity that a put creates or updates.
-pub(super) struct PutSubject<'a> {
-    pub(super) owner: Owner,
-    pub(super) name: &'a str,
-    pub(super) folder: &'a FolderId,
+pub(in crate::domain::catalog) struct PutSubject<'a> {
+    pub(in crate::domain::catalog) owner: Owner,
+    pub(in crate::domain::catalog) name: &'a str,
+    pub(in crate::domain::catalog) folder: &'a FolderId,
     /// The registry of a device.
-    pub(super) registry: Option<&'a Registry>,
-    pub(super) exists: bool,
+    pub(in crate::domain::catalog) registry: Option<&'a Registry>,
+    pub(in crate::domain::catalog) exists: bool,
     /// Whether the put gives no ID, so that an entity with the same name and another ID is its predecessor.
-    pub(super) is_by_name: bool,
+    pub(in crate::domain::catalog) is_by_name: bool,
 }
 
 impl Catalog {
@@ -134,7 +134,7 @@ impl Catalog {
     }
 
     /// Returns `None` if the registry of a device is missing, or the ID is taken. The put will then be rejected.
-    pub(super) fn subject_of<'a>(&'a self, put: &'a Put) -> Option<PutSubject<'a>> {
+    pub(in crate::domain::catalog) fn subject_of<'a>(&'a self, put: &'a Put) -> Option<PutSubject<'a>> {
         let name = put.attributes.name.as_deref().unwrap_or_default();
         let (folder, registry, namesake) = match &put.entity {
             PutEntity::Registry { folder_id, .. } => {

@@ -3,7 +3,9 @@
 //! Every struct and enum is matched exhaustively here, so a new setting does not compile until it has a row.
 
 use crate::domain::amount::{self, AUTO, BYTE_UNITS, UNLIMITED, time_text};
-use crate::domain::catalog::resources::space_settings::{SpaceSettings, SpaceSettingsPatch};
+use crate::domain::catalog::resources::space_settings::{
+    QueueLimitsPatch, SpaceSettings, SpaceSettingsPatch,
+};
 use crate::domain::queue::policy::QueueSettings;
 use crate::domain::topic_settings::TopicSettings;
 
@@ -64,7 +66,7 @@ impl SpaceSetting {
 
 impl SpaceSettings {
     /// Every setting with its value in fleet file syntax. Different values must have different texts.
-    fn rows(&self) -> Vec<(SpaceSetting, String)> {
+    pub(in crate::domain::catalog) fn rows(&self) -> Vec<(SpaceSetting, String)> {
         let Self {
             expiry_s,
             device_queue,
@@ -97,6 +99,27 @@ impl SpaceSettings {
         ]
     }
 
+    /// The patch that states every setting.
+    pub(in crate::domain::catalog) fn as_patch(&self) -> SpaceSettingsPatch {
+        let limits = |it: QueueSettings| QueueLimitsPatch {
+            messages_max: Some(it.messages_max),
+            bytes_max: Some(it.bytes_max),
+            age_max_s: Some(it.age_max_s),
+        };
+        SpaceSettingsPatch {
+            expiry_s: Some(self.expiry_s),
+            device_queue: limits(self.device_queue),
+            backend_queue: limits(self.backend_queue),
+            mailbox_s: Some(self.mailbox_s),
+            reject_expired_certificates: Some(self.reject_expired_certificates),
+            disconnect_expired_certificates: Some(self.disconnect_expired_certificates),
+            private_monitoring: Some(self.topics.private_monitoring),
+            strict_topics: Some(self.topics.strict_topics),
+            silent_after: Some(self.silent_after.clone()),
+            sessions_per_device: Some(self.sessions_per_device),
+        }
+    }
+
     /// The settings that `patch` changes, each with its old and its new value.
     pub(super) fn changes(&self, patch: &SpaceSettingsPatch) -> Vec<(SpaceSetting, String, String)> {
         // The patch of a device is always empty, and a fleet file can have a million devices.
@@ -111,6 +134,42 @@ impl SpaceSettings {
 }
 
 impl SpaceSettingsPatch {
+    /// Takes over one setting from another patch, whether that states it or not.
+    pub(in crate::domain::catalog) fn copy(&mut self, setting: SpaceSetting, other: &Self) {
+        match setting {
+            SpaceSetting::SessionExpiry => self.expiry_s = other.expiry_s,
+            SpaceSetting::Mailbox => self.mailbox_s = other.mailbox_s,
+            SpaceSetting::RejectExpiredCertificates => {
+                self.reject_expired_certificates = other.reject_expired_certificates
+            }
+            SpaceSetting::DisconnectExpiredCertificates => {
+                self.disconnect_expired_certificates = other.disconnect_expired_certificates
+            }
+            SpaceSetting::PrivateMonitoring => self.private_monitoring = other.private_monitoring,
+            SpaceSetting::StrictTopics => self.strict_topics = other.strict_topics,
+            SpaceSetting::SessionsPerDevice => self.sessions_per_device = other.sessions_per_device,
+            SpaceSetting::DeviceQueueMessages => {
+                self.device_queue.messages_max = other.device_queue.messages_max
+            }
+            SpaceSetting::DeviceQueueBytes => self.device_queue.bytes_max = other.device_queue.bytes_max,
+            SpaceSetting::DeviceQueueAge => self.device_queue.age_max_s = other.device_queue.age_max_s,
+            SpaceSetting::BackendQueueMessages => {
+                self.backend_queue.messages_max = other.backend_queue.messages_max
+            }
+            SpaceSetting::BackendQueueBytes => self.backend_queue.bytes_max = other.backend_queue.bytes_max,
+            SpaceSetting::BackendQueueAge => self.backend_queue.age_max_s = other.backend_queue.age_max_s,
+            SpaceSetting::SilentAfter => self.silent_after.clone_from(&other.silent_after),
+        }
+    }
+
+    /// The value that the patch states for a setting, in fleet file syntax.
+    pub(in crate::domain::catalog) fn text(&self, setting: SpaceSetting) -> Option<String> {
+        let mut only = Self::default();
+        only.copy(setting, self);
+        let rows = (only != Self::default()).then(|| SpaceSettings::default().patched(&only).rows())?;
+        rows.into_iter().find(|(known, _)| *known == setting).map(|(_, text)| text)
+    }
+
     /// The settings to which this patch gives a value other than that of [`SpaceSettings::default`]. A release without
     /// a setting behaves as if the setting had that value.
     pub fn non_default_settings(&self) -> Vec<SpaceSetting> {
@@ -128,7 +187,6 @@ fn limit_texts(QueueSettings { messages_max, bytes_max, age_max_s }: QueueSettin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::catalog::resources::space_settings::QueueLimitsPatch;
     use crate::domain::queue::policy::LimitSetting::Exact;
 
     #[test]

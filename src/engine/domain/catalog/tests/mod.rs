@@ -11,6 +11,7 @@ mod determinism;
 mod device_search;
 mod entries;
 mod expiring_certificates;
+mod fleet_files;
 mod fleet_size;
 pub(crate) mod history;
 mod logins;

@@ -124,6 +124,8 @@ impl Catalog {
         events: &mut Vec<Event>,
     ) {
         const FOUND: &str = "the plan lists only existing credentials";
+        let is_added = |id: &PasswordId| plan.added_passwords.iter().any(|it| it.id == *id);
+        self.keep_pruned_passwords(owner, at, &plan.removed_passwords, is_added);
         for fingerprint in plan.removed_certificates {
             self.delete_certificate(owner.clone(), fingerprint, events).expect(FOUND);
         }

@@ -10,6 +10,8 @@ use crate::domain::catalog::entity::{
     Broker, Device, Owner, Registry, RegistryStatus, Resource, SpaceAttributes, TopicAliases,
 };
 use crate::domain::catalog::event::Event;
+use crate::domain::catalog::fleet_files::file_id::FileId;
+use crate::domain::catalog::fleet_files::stated_settings::log_text;
 use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::operation::{OperationMetadata, OperationResponse};
 use crate::domain::catalog::rejection::{Limit, Rejection};
@@ -22,7 +24,7 @@ use crate::domain::device_type::DeviceType;
 use crate::domain::id::{BrokerId, DeviceId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::lifecycle::LifecycleKind;
-use crate::domain::log_options::{LogDestination, LogLevel, LogOptions};
+use crate::domain::log_options::LogOptions;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::WEEK_S;
 use crate::domain::rights::Rules;
@@ -246,8 +248,10 @@ impl Catalog {
                 check_count(self.devices.len(), self.limits.devices_max, Limit::Devices)?;
             }
         }
-        let mut device =
-            before.map_or_else(|| new_device(at, &id, registry_id), |before| Device::clone(before));
+        let mut device = before.map_or_else(
+            || new_device(at, &id, registry_id, attributes.file),
+            |before| Device::clone(before),
+        );
         // Anyone may sign up under the name of a future device, and must not get that device's labels and credentials.
         let is_user_by_name = attributes.id.is_none() && device.device_type == DeviceType::User;
         let device_type = device_type.or(is_user_by_name.then_some(DeviceType::Device));
@@ -395,7 +399,10 @@ impl Catalog {
     ) -> (OperationMetadata, OperationResponse) {
         match before {
             Some(before) => self.unindex_device(before),
-            None => self.forget_predecessor(&device),
+            None => {
+                self.forget_predecessor(&device);
+                self.pruned.remove_namesakes(&device);
+            }
         }
         self.insert_device(&device);
         if before.is_none_or(|before| before.topic_aliases != device.topic_aliases) {
@@ -515,19 +522,6 @@ fn put_log_options(present: &mut LogOptions, wanted: Option<&LogOptions>, found:
     }
 }
 
-fn log_text(options: &LogOptions) -> String {
-    let level = match options.min_level {
-        LogLevel::Unspecified => String::new(),
-        level => format!("{level:?} ").to_lowercase(),
-    };
-    let destination = match &options.destination {
-        None => String::new(),
-        Some(LogDestination::LogGroup(id)) => format!("group {id}"),
-        Some(LogDestination::Folder(id)) => format!("folder {id}"),
-    };
-    format!("{level}{}{destination}", if options.disabled { "off " } else { "" }).trim_end().to_owned()
-}
-
 fn status_word(is_disabled: bool) -> &'static str {
     if is_disabled { "disabled" } else { "active" }
 }
@@ -548,7 +542,7 @@ fn new_registry(at: Timestamp, id: &str, folder_id: &FolderId) -> Registry {
     }
 }
 
-fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
+fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId, file: FileId) -> Device {
     Device {
         id: DeviceId::new(id),
         registry_id: registry_id.clone(),
@@ -559,6 +553,7 @@ fn new_device(at: Timestamp, id: &str, registry_id: &RegistryId) -> Device {
         topic_aliases: TopicAliases::new(),
         is_disabled: false,
         device_type: DeviceType::Device,
+        file,
     }
 }
 
