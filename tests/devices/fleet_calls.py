@@ -25,6 +25,11 @@ def decoded(command):
     return DEFAULTS | command | {key: base64.b64decode(command.get(key, "")) for key in ("payload", "reply")}
 
 
+def without_seen(export):
+    """An export without the marks that tie it to its cluster."""
+    return re.sub(r"(?m)^    seen: .*\n", "", export)
+
+
 def path_of(command):
     return f"devices/{command['deviceId']}/commands/{command['id']}"
 

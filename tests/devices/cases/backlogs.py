@@ -226,13 +226,14 @@ def lower_limits_need_discard(stage):
     small = [{"name": "archive", "http": {"url": url}, "queue": {"bytes": "2KiB"}}]
     for printed in (
         apply(code=1, session_expiry=0),
-        apply("--dry-run", code=1, backend_queue={"bytes": "2KiB"}),
+        apply("--dry-run", code=3, backend_queue={"bytes": "2KiB"}),
         node.run(*update, "--backend-queue", "messages=4", "--yes", code=1),
     ):
         assert 'session "abandoned", which holds 5' in printed and "--discard" in printed, printed
-    assert 'output "archive", which holds 5' in apply(code=1, outputs=small)
+    assert 'output "archive", which holds 5' in apply("--overwrite", code=1, outputs=small)
     red.api.refused(FAILED_PRECONDITION, *red.output("archive", url, queue={"bytes": "2KiB"}))
-    assert "changed" not in node.run("registry", "get", "--id", "red")
+    # Only the limits were skipped.
+    assert "changed" in node.run("registry", "get", "--id", "red")
 
     # These are lower too, but delete nothing.
     node.run(*update, "--session-expiry", "1h", "--backend-queue", "messages=5,age=1h", "--device-queue", "messages=1")
@@ -240,7 +241,7 @@ def lower_limits_need_discard(stage):
     same((queue(red)["messages"], output_status(red)["waiting"]), (5, 5))
 
     node.run(*update, "--backend-queue", "messages=4", "--discard")
-    apply("--discard", outputs=small)
+    apply("--overwrite", "--discard", outputs=small)
     until(lambda: (queue(red)["messages"], output_status(red)["waiting"]) == (4, 2), "the oldest are dropped")
 
 

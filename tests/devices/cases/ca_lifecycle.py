@@ -12,7 +12,7 @@ from clients import NOT_AUTHORIZED
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from fleet_calls import AUTHORITIES, Fleet
+from fleet_calls import AUTHORITIES, Fleet, without_seen
 from format_10 import node_of_format_10, upgrade
 from nodes import Node, cluster
 from plant import REGISTRY
@@ -57,7 +57,7 @@ def move(fleet):
     fleet.api = Api(fleet.node)
     file = fleet.stage.file("export.yaml", exported)
     fleet.node.run("apply", "-f", file)
-    same(fleet.node.attempt("export").stdout, exported)
+    same(without_seen(fleet.node.attempt("export").stdout), without_seen(exported))
     assert "nothing changes" in fleet.node.run("apply", "-f", file)
 
 

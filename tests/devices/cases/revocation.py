@@ -11,7 +11,7 @@ from clients import ACCEPTED, NOT_AUTHORIZED, UNAVAILABLE
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
-from fleet_calls import AUTHORITIES, Fleet
+from fleet_calls import AUTHORITIES, Fleet, without_seen
 from nodes import Node, cluster
 from peers import answered, connect_once
 from plant import REGISTRY
@@ -235,7 +235,7 @@ def an_export_carries_revocations(stage):
     assert "all folders" in node.run("apply", "-f", stage.file("own.json", json.dumps(unsigned)), code=1, token=editor)
     assert "revoked serial numbers: 2" in node.run("apply", "-f", export, "--dry-run", code=3)
     node.run("apply", "-f", export)
-    same((stored(fleet), node.attempt("export").stdout), (summary, exported))
+    same((stored(fleet), without_seen(node.attempt("export").stdout)), (summary, without_seen(exported)))
     fleet.connect(honest)
     fleet.connect(paused)
     for certificate, code in ((revoked, REVOKED), (held, REVOKED), (stripped, None)):

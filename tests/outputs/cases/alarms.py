@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import re
 import urllib.parse
 
 from clients import PASSWORD
@@ -301,6 +302,9 @@ def deletions(site):
     node.run("device", "delete", "pump-4")
     site.events("offline", "d4", RAISED, "device-deleted")
     pruned = {"registries": [{"id": REGISTRY, "outputs": []}]}
-    node.run("apply", "-f", site.stage.file("pruned.json", json.dumps(pruned)), "--prune")
+    prune = ("apply", "-f", site.stage.file("pruned.json", json.dumps(pruned)), "--prune")
+    advice = re.search(r"--discard=[\w/,-]+", node.run(*prune, code=1))[0]
+    assert "plant/door" in advice, advice
+    node.run(*prune, advice)
     site.events("door", "d1", RAISED, "rule-deleted")
     same(site.page(includePending="true"), {"alarms": [], "nextPageToken": "", "active": 0})

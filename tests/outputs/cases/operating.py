@@ -168,7 +168,9 @@ def delete_and_prune(stage):
     same(node.json("apply", "--prune", "-f", plant.fleet(kept=kept))["deleted"], 1)
     same(names(), ["kept"])
     # A new output does not inherit the messages of its name.
-    plant.apply(full=receiver.output())
+    again = plant.fleet(full=receiver.output())
+    assert "--restore-revoked" in node.run("apply", "-f", again, code=1)
+    node.run("apply", "-f", again, "--restore-revoked=plant/full")
     plant.client().publish({"n": 3})
     same(numbers(receiver, 4), [0, 1, 2, 3])
 
