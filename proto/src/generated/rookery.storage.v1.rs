@@ -624,6 +624,9 @@ pub struct Device {
     /// From format 7 on.
     #[prost(enumeration = "DeviceType", tag = "250")]
     pub device_type: i32,
+    /// The fleet file that created the device. From format 12 on.
+    #[prost(uint32, tag = "410")]
+    pub file: u32,
 }
 impl ::prost::Name for Device {
     const NAME: &'static str = "Device";
@@ -4177,6 +4180,297 @@ impl ::prost::Name for NodeStorage {
         "type.googleapis.com/rookery.storage.v1.NodeStorage".into()
     }
 }
+/// A command with its writer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AttributedChange {
+    /// An encoded `Command`, which is not attributed itself. Empty if the change only records writers.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub command: ::prost::bytes::Bytes,
+    #[prost(oneof = "attributed_change::Writer", tags = "2, 3")]
+    pub writer: ::core::option::Option<attributed_change::Writer>,
+}
+/// Nested message and enum types in `AttributedChange`.
+pub mod attributed_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Writer {
+        /// The time of a change that no fleet file makes.
+        #[prost(fixed64, tag = "2")]
+        OutsideAt(u64),
+        #[prost(message, tag = "3")]
+        File(super::FileWrite),
+    }
+}
+impl ::prost::Name for AttributedChange {
+    const NAME: &'static str = "AttributedChange";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.AttributedChange".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.AttributedChange".into()
+    }
+}
+/// What a fleet file records with a change.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FileWrite {
+    #[prost(string, tag = "1")]
+    pub scope: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(bool, tag = "3")]
+    pub is_new: bool,
+    #[prost(bool, tag = "4")]
+    pub restores: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub writers: ::prost::alloc::vec::Vec<PartWriter>,
+    #[prost(message, optional, tag = "6")]
+    pub file: ::core::option::Option<KnownFile>,
+    #[prost(message, optional, tag = "7")]
+    pub earlier: ::core::option::Option<StatedSettings>,
+}
+impl ::prost::Name for FileWrite {
+    const NAME: &'static str = "FileWrite";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.FileWrite".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.FileWrite".into()
+    }
+}
+/// The last writer of a key, an entry of a map, or an item of a list.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartWriter {
+    /// The position in `PART_KINDS` of `wire/writers.rs`.
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Absent if a write returns the part to its default writer.
+    #[prost(fixed32, optional, tag = "3")]
+    pub file: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "4")]
+    pub outside: ::core::option::Option<part_writer::Outside>,
+}
+/// Nested message and enum types in `PartWriter`.
+pub mod part_writer {
+    /// A change that no fleet file has made.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Outside {
+        #[prost(uint64, tag = "1")]
+        pub revision: u64,
+        #[prost(fixed64, tag = "2")]
+        pub at: u64,
+        #[prost(bool, tag = "3")]
+        pub is_deletion: bool,
+    }
+    impl ::prost::Name for Outside {
+        const NAME: &'static str = "Outside";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.PartWriter.Outside".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.PartWriter.Outside".into()
+        }
+    }
+}
+impl ::prost::Name for PartWriter {
+    const NAME: &'static str = "PartWriter";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PartWriter".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PartWriter".into()
+    }
+}
+/// A fleet file that has been applied.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownFile {
+    #[prost(fixed32, tag = "1")]
+    pub id: u32,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub first_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed32, repeated, tag = "5")]
+    pub listed_writers: ::prost::alloc::vec::Vec<u32>,
+}
+impl ::prost::Name for KnownFile {
+    const NAME: &'static str = "KnownFile";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.KnownFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.KnownFile".into()
+    }
+}
+/// Values for some settings of a registry or broker.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatedSettings {
+    #[prost(message, optional, tag = "1")]
+    pub sessions: ::core::option::Option<SessionSettings>,
+    #[prost(enumeration = "RefusedPublish", optional, tag = "2")]
+    pub refused_publish: ::core::option::Option<i32>,
+    #[prost(message, optional, tag = "3")]
+    pub log_options: ::core::option::Option<LogOptions>,
+    #[prost(bool, optional, tag = "4")]
+    pub retained: ::core::option::Option<bool>,
+}
+impl ::prost::Name for StatedSettings {
+    const NAME: &'static str = "StatedSettings";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.StatedSettings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.StatedSettings".into()
+    }
+}
+/// A part of the table of writers.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WriterItem {
+    #[prost(string, tag = "1")]
+    pub scope: ::prost::alloc::string::String,
+    #[prost(oneof = "writer_item::Item", tags = "2, 3, 4")]
+    pub item: ::core::option::Option<writer_item::Item>,
+}
+/// Nested message and enum types in `WriterItem`.
+pub mod writer_item {
+    /// The parts of a scope whose writer is not the default, sorted.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Parts {
+        #[prost(message, repeated, tag = "1")]
+        pub parts: ::prost::alloc::vec::Vec<super::PartWriter>,
+    }
+    impl ::prost::Name for Parts {
+        const NAME: &'static str = "Parts";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.WriterItem.Parts".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.WriterItem.Parts".into()
+        }
+    }
+    /// The files of a scope.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Files {
+        #[prost(message, repeated, tag = "1")]
+        pub files: ::prost::alloc::vec::Vec<super::KnownFile>,
+        #[prost(message, optional, tag = "2")]
+        pub earlier: ::core::option::Option<super::StatedSettings>,
+        #[prost(uint64, tag = "3")]
+        pub revision: u64,
+    }
+    impl ::prost::Name for Files {
+        const NAME: &'static str = "Files";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.WriterItem.Files".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.WriterItem.Files".into()
+        }
+    }
+    /// The revisions of the first and the latest outside change.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Revisions {
+        #[prost(uint64, tag = "1")]
+        pub first: u64,
+        #[prost(uint64, tag = "2")]
+        pub latest: u64,
+    }
+    impl ::prost::Name for Revisions {
+        const NAME: &'static str = "Revisions";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.WriterItem.Revisions".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.WriterItem.Revisions".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Item {
+        #[prost(message, tag = "2")]
+        Revisions(Revisions),
+        #[prost(message, tag = "3")]
+        Parts(Parts),
+        #[prost(message, tag = "4")]
+        Files(Files),
+    }
+}
+impl ::prost::Name for WriterItem {
+    const NAME: &'static str = "WriterItem";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.WriterItem".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.WriterItem".into()
+    }
+}
+/// The pruned passwords of a registry, device or broker, and the device itself if it was pruned too.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PrunedOwner {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub folder_id: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub at: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub passwords: ::prost::alloc::vec::Vec<pruned_owner::PrunedPassword>,
+    /// The remaining fields belong to the device.
+    #[prost(message, optional, tag = "5")]
+    pub device: ::core::option::Option<Device>,
+    #[prost(message, repeated, tag = "6")]
+    pub writers: ::prost::alloc::vec::Vec<PartWriter>,
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub certificates: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(message, optional, tag = "8")]
+    pub provisioned: ::core::option::Option<Certificate>,
+    #[prost(message, repeated, tag = "9")]
+    pub provisioning: ::prost::alloc::vec::Vec<OnboardingItem>,
+    #[prost(message, repeated, tag = "10")]
+    pub messages: ::prost::alloc::vec::Vec<StoredMessage>,
+}
+/// Nested message and enum types in `PrunedOwner`.
+pub mod pruned_owner {
+    /// A password, and when it was pruned.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct PrunedPassword {
+        #[prost(message, optional, tag = "1")]
+        pub password: ::core::option::Option<super::Password>,
+        #[prost(fixed64, tag = "2")]
+        pub at: u64,
+    }
+    impl ::prost::Name for PrunedPassword {
+        const NAME: &'static str = "PrunedPassword";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.PrunedOwner.PrunedPassword".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.PrunedOwner.PrunedPassword".into()
+        }
+    }
+}
+impl ::prost::Name for PrunedOwner {
+    const NAME: &'static str = "PrunedOwner";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.PrunedOwner".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.PrunedOwner".into()
+    }
+}
 /// One catalog command. A node that does not recognize the version or the body must stop.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
@@ -4184,7 +4478,7 @@ pub struct Command {
     pub version: u32,
     #[prost(
         oneof = "command::Body",
-        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 470, 220, 241, 260, 270, 433, 380"
+        tags = "2, 3, 4, 5, 6, 7, 255, 8, 9, 10, 11, 310, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 40, 150, 200, 55, 130, 60, 61, 170, 171, 470, 220, 241, 260, 270, 433, 380, 410"
     )]
     pub body: ::core::option::Option<command::Body>,
 }
@@ -4295,6 +4589,9 @@ pub mod command {
         /// From format 11 on.
         #[prost(message, tag = "380")]
         ChangeAlarms(super::AlarmChange),
+        /// From format 12 on.
+        #[prost(message, tag = "410")]
+        Attributed(super::AttributedChange),
     }
 }
 impl ::prost::Name for Command {
@@ -4522,7 +4819,7 @@ pub struct Mutation {
     pub idempotency_key: ::core::option::Option<IdempotencyKey>,
     #[prost(
         oneof = "mutation::Change",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "5, 6, 7, 8, 9, 10, 410, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub change: ::core::option::Option<mutation::Change>,
 }
@@ -4542,6 +4839,9 @@ pub mod mutation {
         EnableRegistry(::prost::alloc::string::String),
         #[prost(message, tag = "10")]
         CreateDevice(super::CreateDevice),
+        /// From format 12 on.
+        #[prost(message, tag = "410")]
+        CreateDisabledDevice(super::CreateDevice),
         #[prost(message, tag = "11")]
         UpdateDevice(super::UpdateDevice),
         #[prost(string, tag = "12")]
@@ -5400,6 +5700,9 @@ pub struct PutAttributes {
     pub refused_publish: ::core::option::Option<i32>,
     #[prost(message, optional, tag = "8")]
     pub sessions: ::core::option::Option<SessionSettings>,
+    /// The fleet file that creates a device. From format 12 on.
+    #[prost(uint32, tag = "410")]
+    pub file: u32,
     /// The default session expiry, if the entity is created. From format 3 on.
     #[prost(uint32, tag = "9")]
     pub new_session_expiry_s: u32,
@@ -6553,7 +6856,7 @@ impl ::prost::Name for QueueAnswer {
 pub struct SnapshotItem {
     #[prost(
         oneof = "snapshot_item::Item",
-        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 400, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 470, 180, 211, 212, 213, 221, 380"
+        tags = "1, 2, 3, 61, 153, 210, 220, 230, 240, 250, 260, 400, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 370, 29, 40, 150, 151, 152, 200, 201, 130, 60, 241, 320, 433, 251, 170, 470, 180, 211, 212, 213, 221, 380, 410, 411"
     )]
     pub item: ::core::option::Option<snapshot_item::Item>,
 }
@@ -6712,6 +7015,12 @@ pub mod snapshot_item {
         /// From format 11 on.
         #[prost(message, tag = "380")]
         Alarm(super::AlarmItem),
+        /// From format 12 on.
+        #[prost(message, tag = "410")]
+        Writers(super::WriterItem),
+        /// From format 12 on.
+        #[prost(message, tag = "411")]
+        Pruned(super::PrunedOwner),
     }
 }
 impl ::prost::Name for SnapshotItem {

@@ -15,7 +15,8 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] = &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation];
+const CHECKS: &[fn(&Command) -> Option<Feature>] =
+    &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.

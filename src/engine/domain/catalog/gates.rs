@@ -158,13 +158,11 @@ impl Gate {
     pub const MORE_OUTPUTS: Self = Self::since(11);
 }
 
-/// Format 12, release 0.12.0: calls.
+/// Format 12, release 0.12.0.
 impl Gate {
     /// Pending calls have their own quota, and finished ones are displaced before commands and never displace one.
     /// Before: calls and commands shared both limits.
     pub const SEPARATE_CALLS: Self = Self::since(12);
-/// Format 12, release 0.12.0: `apply` remembers who wrote last.
-impl Gate {
     /// The catalog records the writer of each part, and keeps what a fleet file prunes. Pruning a device that was
     /// disabled outside a fleet file counts as a deletion.
     /// Before: only deleted devices and credentials left a trace.
