@@ -272,6 +272,7 @@ fn serve_api(
         auditor: Arc::new(Auditor::new(parts.audit_log.clone())),
         logins: Arc::clone(parts.logins),
         budget: Arc::clone(parts.environment.budget()),
+        event_log: Arc::clone(&parts.environment.event_log),
         waiting: Arc::new(WaitingRequests::new(connections_max as u64)),
     };
     let streams = stream::unfold(receiver, async |mut receiver| {

@@ -13,6 +13,8 @@ use rookery_engine::store::queues::PartitionLoad;
 pub enum AlarmProblemKind {
     /// The registry's messages are rejected. A device that waits for its PUBACK sends nothing more.
     Blocked,
+    /// An operator has paused the rule.
+    Paused,
 }
 
 impl AlarmProblemKind {
@@ -20,6 +22,7 @@ impl AlarmProblemKind {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Blocked => "blocked",
+            Self::Paused => "paused",
         }
     }
 }
@@ -41,7 +44,11 @@ pub(crate) fn of_rule(environment: &Environment, catalog: &Catalog, rule: &Outpu
         kind: AlarmProblemKind::Blocked,
         message: format!("messages of the registry are rejected, because {cause}"),
     });
-    blocked.into_iter().collect()
+    let paused = rule.is_paused.then(|| AlarmRuleProblem {
+        kind: AlarmProblemKind::Paused,
+        message: "it changes no alarm until `rookery output resume`".to_owned(),
+    });
+    blocked.into_iter().chain(paused).collect()
 }
 
 /// Every node measures the whole cluster's queues, so this needs no other node.

@@ -601,7 +601,7 @@ impl ::prost::Name for OutputStatus {
 /// A reason for which an alarm rule may miss alarms.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlarmRuleProblem {
-    /// `blocked`: the registry's messages are rejected because of a full output, quota or disk. Later releases may add
+    /// `paused`, or `blocked` while a full output, quota or disk rejects the registry's messages. Later releases may add
     /// other kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Name;
+use rookery_engine::actors::session::event_log::EventLog;
 use rookery_engine::budget::MemoryBudget;
 use rookery_engine::domain::catalog::{Catalog, Change, IdempotencyKey, Rejection, Resource};
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id;
 use rookery_engine::domain::principal::{Principal, SpaceId};
 use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_engine::observe::incidents::IncidentKind;
 use rookery_engine::store::queues::Queues;
 use rookery_engine::store::{CatalogHandle, MutationContext, fresh_id};
 use rookery_engine::verify::password::PasswordVerifier;
@@ -67,6 +69,8 @@ pub struct Backend {
     pub budget: Arc<MemoryBudget>,
     /// The requests that wait on this node.
     pub waiting: Arc<WaitingRequests>,
+    /// Records incidents for status warnings.
+    pub event_log: Arc<EventLog>,
 }
 
 /// An accepted call: authenticated, authorized and valid by the annotated rules.
@@ -219,7 +223,11 @@ impl Backend {
             Some(space) => self.catalog.read(|catalog| Waiter::of_space(catalog, space)),
             None => Waiter::of_token(&call.caller.token),
         };
-        Ok(self.waiting.admit(kind, &waiter, &call.connection)?)
+        let admitted = self.waiting.admit(kind, &waiter, &call.connection);
+        if let (Err(refusal), Some(space)) = (&admitted, space) {
+            self.event_log.incident(&space.owner(), IncidentKind::WaitRejected, &refusal.to_string());
+        }
+        Ok(admitted?)
     }
 
     /// Commits a change on behalf of the caller, and returns the completed operation (U-P1).

@@ -107,6 +107,9 @@ pub fn add_incidents(warnings: &mut WarningSet<'_>, catalog: &Catalog, incidents
                 let why = limit.and_then(Refusal::limit).map(|it| it.cause.problem);
                 (&WarningKind::PUBLISH_OVER_QUOTA, format!("a publish to {topic:?} exceeded a quota"), why)
             }
+            IncidentKind::WaitRejected => {
+                (&WarningKind::LIMIT_REACHED, "an API request was rejected".to_owned(), Some(topic.as_str()))
+            }
             IncidentKind::SlowSubscriber(limit) => (
                 &WarningKind::MESSAGES_DROPPED,
                 match limit {

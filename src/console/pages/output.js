@@ -57,7 +57,8 @@ export async function outputPage({ id, name, signal }) {
   const [showWarnings, showStatus, showKeys, showIgnored] = [warnings, status, keys, ignored].map(whenChanged);
   const draw = () => {
     const { status: now, ...rest } = output;
-    const texts = [...now.topicWarnings, ...(now.settingWarnings ?? []), ...(now.problems ?? []).map((it) => it.message)];
+    const problems = (now.problems ?? []).filter((it) => it.kind !== 'paused');
+    const texts = [...now.topicWarnings, ...(now.settingWarnings ?? []), ...problems.map((it) => it.message)];
     if (output.alarm && now.state === 'paused') texts.push(t('alarm.paused'));
     showWarnings([now.complaints, texts, now.silentNodes, now.silentPartitions, staleSince], () => [
       staleSince && make('p.warning', t('outputs.stale')),

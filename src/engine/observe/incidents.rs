@@ -35,6 +35,8 @@ pub enum IncidentKind {
         /// `None` if no setting raises the limit, as for a full disk.
         limit: Option<Refusal>,
     },
+    /// A request to the API was not allowed to wait. [`Incident::topic`] has the reason.
+    WaitRejected,
     /// A forbidden publish was discarded without an error for the client.
     PublishDropped,
     /// QoS 0 messages did not fit into a subscriber's buffer. [`Incident::topic`] has the client ID.
