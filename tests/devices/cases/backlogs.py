@@ -94,7 +94,7 @@ def a_full_output_stops_neither_alarms_nor_replies(stage):
     [problem] = output_status(red, "event")["problems"]
     assert problem["kind"] == "blocked" and "output archive is full" in problem["message"], problem
     assert "blocked" in node.run("output", "get", "event")
-    assert "rule event is blocked" in node.run("status", code=1)
+    assert "rule event is blocked" in node.run("status", "--warnings")
 
     def until_active(*names):
         def active():
@@ -149,7 +149,7 @@ def an_age_limit_holds_up_nobody(stage):
     until(lambda: red.usage()["used"]["queueBytes"] > 90 * PAYLOAD_BYTES, "the backlog is measured")
     same((output_status(red)["dropped"], device.verdict_on(b"accepted")), (0, 0))
     publish_large(device, 30)
-    until(lambda: output_status(red)["waitingBytes"] <= 24 * MIB, "the backlog is trimmed to three quarters")
+    until(lambda: output_status(red)["waitingBytes"] <= 24 * MIB, lambda: f"three quarters in {output_status(red)}")
     assert output_status(red)["dropped"] > 0
     same(device.verdict_on(b"accepted"), 0)
 

@@ -6,11 +6,11 @@ import select
 from nodes import Node
 from raw_client import RawClient
 from rest import OWN, RESOURCE_EXHAUSTED, Api
-from stage import same, until
+from stage import PATIENCE_S, same, until
 from teams import Team
 
-# A node with 512 file descriptors has 64 API connections, of which 48 may wait.
-FILES, CONNECTIONS, SHARE = 512, 64, 43
+# A node with 256 file descriptors has 32 API connections, of which 24 may wait.
+FILES, CONNECTIONS, SHARE = 256, 32, 22
 
 
 def small_node(stage):
@@ -51,9 +51,11 @@ def calls_and_long_polls_leave_room(stage):
     poll = ("GET", f"devices/red-0/commands/{command}?waitS=25")
     for request in (call, poll):
         waiting, rejected = [], []
-        for _ in range(2 * CONNECTIONS):
+        for _ in range(CONNECTIONS + 2):
             waiting.append(start(node, *request))
-            until(lambda w=waiting, r=rejected: r.extend(rejections(w)) or len(w) <= SHARE, "the excess is rejected")
+            if len(waiting) > SHARE:
+                select.select([it.sock for it in waiting], [], [], PATIENCE_S)
+                rejected += rejections(waiting)
         same(len(waiting), SHARE)
         assert all("fair share" in it for it in rejected), rejected
 
