@@ -142,7 +142,10 @@ fn a_restore_needs_room_only_for_its_data_and_otherwise_names_the_ways_out() {
     fs::write(&key, "k".repeat(32)).expect("it is written");
     let key = format!("--key-file={}", key.display());
     block_on(async {
-        let login = leave_backlog(&node).await;
+        let login = id(&json(&node, &["broker", "create", "plant", "--password", PASSWORD]));
+        let mut sleeper = connect(&node, &login, "sleeper").await;
+        assert_eq!(sleeper.subscribe(&[("big", 1)]).await, [1]);
+        sleeper.disconnect().await;
         let mut publisher = Client::connected_tcp(&node, &Connect::new("").login(&login, PASSWORD)).await;
         let mut noise = fs::File::open("/dev/urandom").expect("it is there");
         for _ in 0..48 {
