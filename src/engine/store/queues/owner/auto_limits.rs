@@ -29,7 +29,8 @@ impl QueueOwner {
     ) -> QueueLimits {
         let each =
             QueuePolicy { floor: policy.floor.shared_by(sizes), ceiling: policy.ceiling.shared_by(sizes) };
-        if !policy.is_auto() || each.floor == policy.floor {
+        let (messages, bytes) = sizes.iter().fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
+        if !policy.is_auto() || !policy.floor.is_exceeded_by(messages, bytes, 0) {
             return each.ceiling;
         }
         let level = self.directory.allowance(space).and_then(|allowance| allowance.joint_level(id));
