@@ -248,6 +248,10 @@ impl ListedRevocations {
         }
         // They are not signed, and a CRL rejects certificates in every folder.
         if !context.author.token.allows(ApiAction::Administer) {
+            // Without them, a new registry would admit the revoked certificates of its devices.
+            if view.registry(registry.as_str()).is_none() {
+                return Err(ApiError::NeedsGlobalAdmin("the revocations of a new registry"));
+            }
             let reason = ApiError::NeedsGlobalAdmin("revocations that are not in force").to_string();
             loaded.unapplied.push(UnappliedPart::skipped(FIELD, reason, SkipRemedy::GlobalAdmin));
             return Ok(loaded);
@@ -328,8 +332,10 @@ impl ListedCrls {
             missing.is_locked_out = obstacle.is_none();
             unapplied.extend(obstacle);
         }
-        let is_empty = missing.lists.is_empty() && !missing.is_locked_out && missing.continues.is_none();
-        (!stored.map_or(is_empty, |stored| missing.are_part_of(stored))).then_some(missing)
+        // An entry that lists nothing is still needed, because a link has no effect without its predecessor.
+        let is_empty = |it: &Self| it.lists.is_empty() && !it.is_locked_out && it.continues.is_none();
+        let is_withheld = is_empty(&missing) && !is_empty(self);
+        (!stored.map_or(is_withheld, |stored| missing.are_part_of(stored))).then_some(missing)
     }
 
     /// Whether `stored` already rejects every certificate that these lists, their lock-out and their link reject.
