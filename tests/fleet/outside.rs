@@ -122,7 +122,9 @@ fn a_revert_takes_back_every_key_that_the_commit_added() {
     let (code, stdout, stderr) = site.run(&["apply", "-f", "other.yaml", "--prune", "--dry-run"]);
     assert!(code == 3 && stdout.contains("to leave") && stderr.contains("leaving rule"), "{stdout}{stderr}");
     site.must_commit(before, "--prune");
-    assert_eq!(site.export_without_seen(), exported);
+    // The registry had a CA, so the name of the pruned device stays blocked for provisioning.
+    let blocked = "    revocations:\n      - blocked_names:\n          - meter\n    certificates:";
+    assert_eq!(site.export_without_seen(), exported.replacen("    certificates:", blocked, 1));
 }
 
 /// A revert gave a pruned device a new password and no twin, and said that it had brought the device back.

@@ -42,7 +42,7 @@ fn settings_of_sessions_are_applied_changed_and_exported() {
     let plant = site.json(&update);
     assert_eq!(plant["session_expiry"], "90m");
     assert_eq!(plant["device_queue"], json!({"messages": 5, "bytes": "64KiB"}), "the other limit stays");
-    let (code, plan, _) = site.run(&["apply", "-f", &file, "--dry-run"]);
+    let (code, plan, _) = site.run(&["apply", "-f", &file, "--dry-run", "--overwrite"]);
     assert!(code == 3 && plan.contains("session_expiry") && plan.contains("device_queue"), "{plan}");
     let plant = site.json(&["registry", "update", "plant", "--device-queue", "messages=auto,bytes=16MiB"]);
     assert_eq!(plant["device_queue"], json!({"bytes": "16MiB"}), "what auto guarantees can be stated too");

@@ -136,9 +136,9 @@ fn the_settings_are_exported_and_survive_a_restart_and_rules_depend_on_them() {
     assert!(export.contains("    private_monitoring: true\n    strict_topics: true\n"), "{export}");
     assert_eq!(site.apply(&site.write("export.yaml", &export)), "nothing changes: 4 are up to date\n");
     site.write("off.yaml", "registries: [{id: plant, strict_topics: false}]\n");
-    assert!(site.fails("apply -f off.yaml").contains("needs this setting"));
+    assert!(site.fails("apply -f off.yaml --overwrite").contains("needs this setting"));
     site.write("off.yaml", "registries: [{id: plant, strict_topics: false, rules: []}]\n");
-    site.must("apply -f off.yaml");
+    site.must("apply -f off.yaml --overwrite");
     let registry = site.json(&["registry", "get", "plant"]);
     assert!(registry["private_monitoring"] == true && registry["strict_topics"] == false, "{registry}");
 

@@ -59,9 +59,12 @@ def fleet_files(stage):
     assert 'used by issuer "factory"' in node.run("broker", "delete", "lab", code=1)
 
     node.run("apply", "-f", fleet.file(issuers=[]))
-    node.run("apply", "-f", fleet.file(issuers=None, authenticators=None), "--prune")
+    # Only the file that stated a key takes it back.
+    without = fleet.file(issuers=None, authenticators=None)
+    assert "3 to remove" in node.run("apply", "-f", without, "--prune", "--dry-run", code=3)
+    node.run("apply", "-f", stage.file("registries.json", without.read_text()), "--prune")
     assert "limit is 1" in node.run("apply", "-f", fleet.file(issuers=[]), "--prune", "--deletions-max=1", code=1)
-    fewer = fleet.file(issuers=[fleet.company], authenticators=None)
+    fewer = fleet.file(issuers=[fleet.company])
     assert "- issuer factory\n1 to remove" in node.run("apply", "-f", fewer, "--prune", "--dry-run", code=3)
     same(names(node), ALL)
     node.run("apply", "-f", fewer, "--prune")

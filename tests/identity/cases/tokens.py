@@ -162,7 +162,8 @@ def devices_keep_their_owner(stage):
     fleet.check_rejected("device-disabled", BANNED, own["gone"])
     fleet.node.run("device", "delete", "gone", "--yes")
     fleet.node.run("device", "update", "pump", "--new-name", "renamed")
-    fleet.apply("--prune", registries=[fleet.registry])
+    registries = stage.file("registries.yaml", json.dumps({"registries": [fleet.registry]}))
+    fleet.node.run("apply", "-f", registries, "--prune")
     assert pump.try_publish("users/renamed/a")
 
     # A backup is a snapshot, here one with open sessions.
