@@ -1,11 +1,10 @@
 //! Log entries and their encoding.
 //!
-//! [`command`] defines the payload of an entry, and [`raft`] and [`raft_machine`] the openraft types. [`record`]
+//! [`command`] defines the payload of an entry, and [`raft`] the openraft types. [`record`]
 //! encodes them for storage, and [`convert`] for peer messages. [`nodes`] is the replicated node table.
 
 pub(crate) mod command;
 pub(crate) mod convert;
 pub(crate) mod nodes;
 pub(crate) mod raft;
-pub(crate) mod raft_machine;
 pub(crate) mod record;

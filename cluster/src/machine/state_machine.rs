@@ -17,8 +17,10 @@ use tokio::sync::watch;
 use crate::entries::command::{CommandBatch, CommandGroup, EvictionReason, SystemChange, SystemCommand};
 use crate::entries::nodes::Nodes;
 use crate::entries::nodes::ProcessId;
-use crate::entries::raft::{Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership};
-use crate::entries::raft_machine::{CatalogMachine, MachineAdapter, SnapshotWrite};
+use crate::entries::raft::{
+    CatalogMachine, Entry, LogId, MachineAdapter, Snapshot, SnapshotFile, SnapshotMeta, SnapshotWrite,
+    StoredMembership,
+};
 use crate::entries::record::{self, LogIdRecord, MembershipRecord, SnapshotHeader};
 use crate::interface::error::{ClusterStartError, CommandOutcome, ProposeError, UnavailableReason};
 use crate::interface::formats::WrittenFormat;

@@ -9,8 +9,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use super::LogStore;
-use crate::entries::raft::TypeConfig;
-use crate::entries::raft_machine::MachineAdapter;
+use crate::entries::raft::{MachineAdapter, TypeConfig};
 use crate::interface::replica::{Replica, RestoreError, SnapshotView, erase};
 use crate::machine::applied::Applied;
 use crate::machine::state_machine::Machine;
