@@ -69,5 +69,5 @@ fn files_do_nothing_new_to_a_fleet_of_the_previous_release() {
     assert_eq!(sites, [json!("oslo"), json!("turku")]);
     let after = site.export();
     assert!(!after.contains("sites/") && !after.contains("supplier") && after.contains("by-hand"), "{after}");
-    assert!(after.contains("mailbox: 1h"), "the value from before the file is unknown: {after}");
+    assert!(after.contains("mailbox: \"1h\""), "the value from before the file is unknown: {after}");
 }
