@@ -42,13 +42,17 @@ async fn a_leader_that_has_lost_a_replicated_entry_does_not_resume_its_term() {
     let term = |node_id| machines.raft(node_id).metrics().borrow_watched().current_term;
     let before = term(leader);
     machines.node(leader).fail_next_write().await;
-    machines.write(follower, 1).await;
+    let attempts = machines.write(follower, 1).await;
     let status = machines.node(leader).status();
     until("the former leader is in a later term", || (status.borrow().term > before).then_some(())).await;
     machines.write(leader, 1).await;
     machines.write(leader, 2).await;
     machines.agreed(6).await;
-    assert_eq!(machines.journal(leader).of(follower), [0, 1]);
+    // An attempt with an unknown outcome may have been applied too.
+    let mut applied = machines.journal(leader).of(follower);
+    assert!(applied.len() <= 1 + attempts, "{applied:?} after {attempts} attempts");
+    applied.dedup();
+    assert_eq!(applied, [0, 1]);
     assert!(term(machines.leader().await) > before);
     machines.shutdown().await;
 }
