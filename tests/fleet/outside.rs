@@ -140,7 +140,7 @@ fn a_pruned_device_comes_back_whole_unless_it_was_disabled_outside() {
     site.must_commit(&without, "--prune");
     assert!(!site.admits(&id, &password));
 
-    let site = Site { node: site.node.restart(), ..site };
+    let site = Site { node: site.node.kill_and_restart(), ..site };
     site.must_commit(&with, "--prune");
     assert!(site.admits(&id, &password) && site.must("twin get freezer").contains("-18"));
     assert_eq!(site.generated(), (id.clone(), password.clone()), "no password was generated");
