@@ -68,11 +68,19 @@ def files(stage):
     node, empty = Node(stage).up(), Node(stage, "empty").up()
     node.run("registry", "create", "plant")
     node.run("device", "create", "pump", "--registry", "plant")
-    before = node.json("export")
+
+    def fleet():
+        """Without `seen`, which also counts the changes that were undone."""
+        exported = node.json("export")
+        for registry in exported["registries"]:
+            registry.pop("seen", None)
+        return exported
+
+    before = fleet()
     for mistakes in dict.fromkeys(FILES.values()):
         (directory := stage.folder / mistakes.__name__).mkdir()
         mistakes(node, empty, directory)
-    assert_intact([node], lambda: node.json("export"), before)
+    assert_intact([node], fleet, before)
 
 
 def membership(stage):
