@@ -108,10 +108,9 @@ impl CommandContext {
         }
         health::verdict(&status)?;
         match &summary.delivery_problems().collect::<Vec<_>>()[..] {
-            [] if arguments.strict => strict_verdict(
-                summary.warnings().len() + summary.report.warnings.len(),
-                summary.report.gap.clone(),
-            ),
+            [] if arguments.strict => {
+                strict_verdict(summary.warnings().len() + summary.report.warnings.len(), summary.report.gap)
+            }
             [] => Ok(()),
             problems => Err(CliError::NotDone(problems.join("; "))),
         }
