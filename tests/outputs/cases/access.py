@@ -44,7 +44,7 @@ def inner_addresses(stage):
     same(receiver.connections, [])
 
     # What an administrator has chosen an editor may filter, but not move.
-    plant.apply(out=receiver.output())
+    node.run("apply", "-f", plant.fleet(out=receiver.output()), "--overwrite")
     receiver.until_accepted(1)
     plant.until_status(waiting=0)
     same(node.rest("PUT", OUT, receiver.output(fields={"n": "json.n"}), editor)[0], 200)

@@ -129,6 +129,8 @@ fn ticks_remove_expired_operations_in_pieces_from_format_9_on() {
 #[test]
 fn the_memory_breakdown_follows_the_tables_without_visiting_them() {
     let mut fixture = Fixture::new();
+    // The first outside change in a registry creates a record that stays.
+    fixture.done(add_password("d1", "p"));
     let before = fixture.catalog.memory_breakdown();
     make(&mut fixture, with_id("dx", put::device("x")));
     fixture.done(add_certificate("dx", 1));

@@ -9,7 +9,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::credential::Certificate;
 use crate::domain::device_naming::{FieldValues, NameField, NamingRule};
-use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::labels::Labels;
 use crate::domain::timestamp::Timestamp;
 
@@ -172,7 +172,7 @@ fn a_replaced_certificate_stays_out_when_its_authority_moves() {
 }
 
 #[test]
-fn a_registry_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had() {
+fn a_folder_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had() {
     let mut fixture = Fixture::new();
     let Command::ChangeOnboarding(registry, ProvisioningChange::Add(mut own)) = add_authority("r") else {
         unreachable!()
@@ -184,9 +184,20 @@ fn a_registry_cannot_keep_out_the_certificates_of_an_authority_that_it_never_had
     fixture.done(add_certificate("d1", 5));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d1") });
 
-    fixture.done(super::create_registry("other", ""));
-    fixture.apply(add_authority("other")).expect("another key");
-    assert_eq!(refusal(&mut fixture, admit("other", "pump", 5)), None);
+    // A deleted certificate stays out of its own folder only.
+    for (folder, expected) in [("f", Some(ProvisioningError::Removed)), ("g", None)] {
+        let Change::CreateRegistry(mut other) = super::create_registry(folder, "") else { unreachable!() };
+        other.folder_id = FolderId::new(folder);
+        fixture.done(Change::CreateRegistry(other));
+        fixture.apply(add_authority(folder)).expect("another key");
+        assert_eq!(refusal(&mut fixture, admit(folder, "pump", 5)), expected);
+        fixture
+            .apply(Command::ChangeOnboarding(
+                RegistryId::new(folder),
+                ProvisioningChange::Remove("factory".into()),
+            ))
+            .expect("it exists");
+    }
 }
 
 fn add_renewing_authority() -> Command {

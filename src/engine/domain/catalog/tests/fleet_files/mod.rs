@@ -127,7 +127,7 @@ impl Model {
             model.files[usize::from(edit.0.0 > 2)].edit(*edit);
         }
         for file in model.files.clone().iter().take(2) {
-            model.apply(file, ApplyFlags::default());
+            model.apply(file, &ApplyFlags::default());
         }
         model.files[2] = model.cluster.export();
         model
@@ -146,7 +146,7 @@ impl Model {
                 self.has_own_devices &= file < 2;
                 self.apply(
                     &self.files[file].clone(),
-                    ApplyFlags { prunes, race, stop, ..ApplyFlags::default() },
+                    &ApplyFlags { prunes, race, stop, ..ApplyFlags::default() },
                 );
             }
             Step::Revert(file, ref edits) => self.revert(file, edits),
@@ -200,9 +200,9 @@ impl Model {
     }
 
     /// Applies a file without a flag that allows anything, and checks every property of a single run.
-    fn apply(&mut self, file: &ModelFile, flags: ApplyFlags) -> ModelReport {
+    fn apply(&mut self, file: &ModelFile, flags: &ApplyFlags) -> ModelReport {
         let ids = self.cluster.ids.clone();
-        let report = self.cluster.apply(file, &flags);
+        let report = self.cluster.apply(file, flags);
         if let (Some(edit), Some((earlier, later))) = (flags.race, &report.race) {
             self.note_outside(edit, earlier, later);
         }
@@ -240,7 +240,7 @@ impl Model {
         assert!(revived.is_empty(), "deleted credentials are back: {revived:?}");
         if flags.race.is_none() && flags.stop.is_none() {
             self.check_report(file, &report, &after);
-            let again = self.cluster.apply(file, &flags);
+            let again = self.cluster.apply(file, flags);
             assert_eq!(
                 (again.log_entries, self.cluster.values()),
                 (0, after),
@@ -287,10 +287,10 @@ impl Model {
         let pruning = ApplyFlags { prunes: true, ..ApplyFlags::default() };
         let (first, mut second) = (self.files[file].clone(), self.files[file].clone());
         edits.iter().filter(|it| usize::from(it.0.0 > 2) == file).for_each(|it| second.edit(*it));
-        let mut reports = vec![self.apply(&first, pruning.clone())];
+        let mut reports = vec![self.apply(&first, &pruning)];
         self.cluster.store_twins();
         let (before, outside) = (self.cluster.values(), self.contested.clone());
-        reports.extend([&second, &first].map(|it| self.apply(it, pruning.clone())));
+        reports.extend([&second, &first].map(|it| self.apply(it, &pruning)));
         let after = self.cluster.values();
         let is_reported = |key: ModelKey| {
             outside.contains(&key)
@@ -315,7 +315,7 @@ impl Model {
     }
 
     fn resolve(&mut self, file: &ModelFile) {
-        let first = self.apply(file, ApplyFlags::default());
+        let first = self.apply(file, &ApplyFlags::default());
         let resolves: BTreeSet<u8> = first.skipped.iter().map(|key| key.0).collect();
         let before = self.cluster.values();
         let report = self.cluster.apply(
