@@ -49,6 +49,6 @@ def the_previous_cli_keeps_the_setting(stage):
     same(stored(fleet), THRESHOLDS)
     # This file changes the registry, so the server stores it again.
     del fleet.registry["silent_after"]
-    fleet.registry["mailbox"] = "2h"
+    fleet.registry["device_queue"] = {"messages": 7}
     fleet.previous_cli("apply", "-f", fleet.fleet(), "--prune")
-    same((fleet.api.get(SETTINGS)["mailboxS"], stored(fleet)), (7200, THRESHOLDS))
+    same((fleet.node.json("registry", "get", "plant")["device_queue"], stored(fleet)), ({"messages": 7}, THRESHOLDS))

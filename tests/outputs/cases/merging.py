@@ -106,7 +106,8 @@ def renamed_child(stage):
     for name, new_name, warns in [("lamp", "lamp", False), ("fan", "blower", False), ("lamp", "light", True)]:
         same("reports will stop" in node.run("device", "update", name, "--new-name", new_name), warns)
     # The file restores both names.
-    warnings = [it for it in node.run("apply", "-f", site.fleet(out=child())).splitlines() if "will stop" in it]
+    printed = node.run("apply", "-f", site.fleet(out=child()), "--overwrite")
+    warnings = [it for it in printed.splitlines() if "will stop" in it]
     assert len(warnings) == 1 and 'unless the gateway identifies it as "lamp"' in warnings[0], warnings
 
 
