@@ -116,7 +116,7 @@ impl Outputs {
     /// [`OutputError`].
     pub async fn plan(&self, catalog: Catalog, wanted: WantedOutput) -> Result<OutputPlan, OutputError> {
         let host = Arc::clone(&self.host);
-        self.aside(async move { plan::plan(&host, &catalog, wanted).await }).await?
+        self.aside(Box::pin(async move { plan::plan(&host, &catalog, wanted).await })).await?
     }
 
     /// Builds the catalog command for a plan. Unless `is_real`, apply it only to a copy of the catalog.
