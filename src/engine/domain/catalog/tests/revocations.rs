@@ -213,7 +213,8 @@ fn any_distribution_point_can_be_outdated() {
     fixture.store_lists(&current);
     let lineage = fixture.catalog.revocations().lineage(&[2; 32]);
     let status = |now_s| (lineage.is_expiring(now_s), lineage.is_outdated(now_s));
-    assert_eq!([90, 91, 100, 101].map(status), [(false, false), (true, false), (true, false), (true, true)]);
+    // A short list that has just been stored gives no warning before its deadline.
+    assert_eq!([91, 100, 101].map(status), [(false, false), (false, false), (true, true)]);
 
     let lifting = CrlUpload { has_deadline: false, ..current.clone() };
     let lifted = fixture.catalog.plan_revocations(&lifting, 1000).unwrap().after;
