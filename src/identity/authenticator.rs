@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
-use ring::hmac;
 use rookery_egress::Egress;
 use rookery_egress::secrets::Secrets;
 use rookery_engine::actors::session::external::PasswordRequest;

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use rookery_background::Backoff;
 use rookery_egress::Egress;
 use rookery_egress::web::{basic_login, encoded};

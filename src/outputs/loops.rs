@@ -7,8 +7,8 @@
 
 use std::fmt;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use ring::digest::{SHA256, digest};
 use rookery_engine::mqtt::properties::{Properties, Property};
 
 const VIA: &str = "rookery-via";

@@ -172,7 +172,7 @@ fn create_authority(paths: &Paths) -> Result<(), ServerPkiError> {
     let issue_error = |error| ServerPkiError::Issue { path: paths.authority_certificate.clone(), error };
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(issue_error)?;
     // A short key digest distinguishes the CAs of several installations in a trust store.
-    let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, key.public_key_raw());
     let mark = hex::encode(&digest.as_ref()[..4]);
     let params = authority_params(&format!("{AUTHORITY_NAME} {mark}"));
     let certificate = params.self_signed(&key).map_err(issue_error)?;

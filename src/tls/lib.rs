@@ -6,6 +6,7 @@ mod verifier;
 
 use std::sync::{Arc, LazyLock};
 
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::{
     ClientConfig, ConfigBuilder, NamedGroup, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
@@ -14,11 +15,15 @@ use rustls::{
 
 pub use self::verifier::client_trusting;
 
-/// The provider of all TLS algorithms: ring.
+/// The provider of all TLS algorithms: aws-lc-rs.
+///
+/// The hybrid key exchange group comes last, so a client sends its key share only if the server asks for it. Some
+/// proxies reject a ClientHello of that size.
 pub fn provider() -> &'static Arc<CryptoProvider> {
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange; it is otherwise supported")]
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        let kx_groups = vec![SECP384R1, X25519, SECP256R1, X25519MLKEM768];
+        Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::aws_lc_rs::default_provider() })
+    });
     &PROVIDER
 }
 

@@ -29,6 +29,7 @@ const PURE: [&str; 3] = ["mqtt", "domain", "diagnosis"];
 const IMPURE: &[&str] = &[
     "actix",
     "actix_rt",
+    "aws_lc_rs",
     "fjall",
     "futures",
     "hyper",

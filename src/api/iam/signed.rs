@@ -1,9 +1,9 @@
 //! Server-signed tokens for service accounts. The format, `t1.<expiry and key>.<HMAC-SHA-512>`, is one that Yandex
 //! clients and secret scanners recognize.
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
 use rookery_engine::domain::id::TokenId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::domain::token::ApiToken;

@@ -3,10 +3,10 @@
 //! A flow never appears in a URL. An intercepted authorization code is therefore useless without the browser tab that
 //! started the login.
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::hkdf::{HKDF_SHA256, Salt};
 use rookery_engine::domain::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -20,7 +20,7 @@
 //! speaks TLS 1.3 must be limited to TLS 1.2 (the server can do that too, see
 //! [`TlsSettings::tls13`](crate::net::tls::TlsSettings)).
 
-use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};

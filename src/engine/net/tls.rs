@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::crypto::ring::ALL_CIPHER_SUITES;
+use rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{Acceptor, NoServerSessionStorage};
 use rustls::{CipherSuite, ServerConfig, SupportedCipherSuite};
@@ -189,7 +189,7 @@ impl ServerTls {
 
 impl Configurations {
     fn new(settings: &TlsSettings, keys: &ServerKeys) -> Result<Self, TlsSetupError> {
-        let ticketer = rustls::crypto::ring::Ticketer::new()?;
+        let ticketer = rustls::crypto::aws_lc_rs::Ticketer::new()?;
         let keys = Arc::new(keys.clone());
         let build = |versions: &[_], verifier: &Arc<AnyClientCertificate>, choice: Choice, group| {
             let mut cipher_suites = rookery_tls::provider().cipher_suites.clone();

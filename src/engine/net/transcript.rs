@@ -6,8 +6,8 @@
 
 use std::sync::LazyLock;
 
+use rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
-use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::{CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite};
 
 use super::client_hello::as_sent;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use aws_lc_rs::hmac;
 use parking_lot::Mutex;
-use ring::hmac;
 
 /// Maximum number of entries that one eviction examines while it holds the lock.
 const EVICTION_STEPS_MAX: usize = 32;

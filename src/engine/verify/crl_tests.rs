@@ -1,8 +1,8 @@
 //! Lists with each kind of extension. `tests/devices/cases/revocation_tools.py` has the lists of real CAs.
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 
 use super::*;
 use crate::input::crl::CRL_FILE_BYTES_MAX;
@@ -66,7 +66,7 @@ fn signed_as(algorithm: &[u8], ca: &Ca, entries: &[Vec<u8>], extension: &[u8]) -
     let content =
         der(0x30, &[version, &algorithm, certificate.subject().as_raw(), &dates, &entries, &extensions]);
     let random = SystemRandom::new();
-    let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, ca.key().serialized_der(), &random);
+    let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, ca.key().serialized_der());
     let signature = key.unwrap().sign(&random, &content).unwrap();
     der(0x30, &[&content, &algorithm, &der(3, &[&[0], signature.as_ref()])])
 }

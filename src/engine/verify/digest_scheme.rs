@@ -1,8 +1,8 @@
 //! The salted SHA-2 digests of other brokers, and their description in a [wrapped](super::wrapped) hash.
 
+use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use ring::digest;
 
 pub(super) const WRAPPED_PREFIX: &str = "$rookery-wrapped$";
 

@@ -6,10 +6,10 @@
 
 use argon2::password_hash::PasswordHasher;
 use argon2::{Algorithm, Argon2, Params, Version};
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rand::Rng as _;
-use ring::hmac;
 use thiserror::Error;
 
 use super::generate::has_generated_form;

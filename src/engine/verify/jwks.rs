@@ -1,8 +1,8 @@
 //! The public keys that tokens are verified with, and the JSON Web Key Set (RFC 7517) that lists them.
 
+use aws_lc_rs::signature::{self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey;
@@ -237,7 +237,7 @@ impl VerifyingKey {
         };
         let verify = || match &self.material {
             KeyMaterial::Rsa { modulus, exponent } => {
-                let parameters = algorithm.rsa_parameters().ok_or(ring::error::Unspecified)?;
+                let parameters = algorithm.rsa_parameters().ok_or(aws_lc_rs::error::Unspecified)?;
                 RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signature)
             }
             KeyMaterial::P256 { x, y } => ecdsa(&algorithms::ECDSA_P256_SHA256_FIXED, x, y),

@@ -6,9 +6,9 @@
 
 use std::sync::OnceLock;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
@@ -203,7 +203,7 @@ fn decode_object(part: &str) -> Option<Map<String, Value>> {
 
 #[cfg(test)]
 mod tests {
-    use ring::signature::{Ed25519KeyPair, KeyPair as _};
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
     use serde_json::json;
 
     use super::*;

@@ -2,7 +2,7 @@
 //!
 //! These algorithms are a separate type from [`super::jwks::JwtAlgorithm`], so a public key is never used as a secret.
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 /// A supported HMAC algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

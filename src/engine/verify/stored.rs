@@ -6,10 +6,10 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
 use argon2::{Algorithm, Argon2, Params, Version};
+use aws_lc_rs::{hmac, pbkdf2};
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use ring::{hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 use thiserror::Error;
 
@@ -122,7 +122,8 @@ impl StoredHash {
         };
         let bytes = |digits| BASE64.decode(digits).map_err(|_| StoredHashError::Damaged);
         let (salt, output) = (bytes(salt)?, bytes(output)?);
-        let is_cut = matches!(function, Function::Fast) && output.len() != ring::digest::SHA256_OUTPUT_LEN;
+        let is_cut =
+            matches!(function, Function::Fast) && output.len() != aws_lc_rs::digest::SHA256_OUTPUT_LEN;
         if is_cut || salt.len() < argon2::MIN_SALT_LEN || !OUTPUT_BYTES.contains(&output.len()) {
             return Err(StoredHashError::Damaged);
         }

@@ -10,8 +10,8 @@ use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::digest;
 use parking_lot::Mutex;
-use ring::digest;
 
 use super::pool::Requester;
 

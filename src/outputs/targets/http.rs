@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use ring::hmac;
 use rookery_egress::dial::TargetDialer;
 use rookery_egress::error::InvalidKey;
 use rookery_egress::failure::SendFailure;
@@ -164,7 +164,7 @@ impl HttpTarget {
         [before, between, after]: [&str; 3],
         kind: HeaderValue,
     ) -> Result<(), SendFailure> {
-        let (mut body, mut ids) = (Vec::new(), ring::digest::Context::new(&ring::digest::SHA256));
+        let (mut body, mut ids) = (Vec::new(), aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256));
         for (index, record) in batch.iter().map(|entry| entry.record).enumerate() {
             body.extend_from_slice(if index == 0 { before } else { between }.as_bytes());
             body.extend_from_slice(&record.body);

@@ -38,8 +38,11 @@ def arm64():
 def macos():
     """Skips the build scripts that compile C, which would need Apple's SDK."""
     packages = json.loads(output("cargo", "metadata", "--locked", "--format-version=1"))["packages"]
-    libraries = [it["links"] for it in packages if it["name"] in ("ring", "libmimalloc-sys")]
-    cargo("check", "aarch64-apple-darwin", [f"{library}.rustc-link-lib=[]" for library in libraries])
+    links = {it["name"]: it["links"] for it in packages}
+    settings = [f"{links[name]}.rustc-link-lib=[]" for name in ("aws-lc-sys", "ring", "libmimalloc-sys")]
+    # This build script also selects the bindings, and tells aws-lc-rs where the headers are.
+    settings += [f"{links['aws-lc-sys']}.{it}" for it in ('rustc-cfg=["universal"]', 'include="none"')]
+    cargo("check", "aarch64-apple-darwin", settings)
 
 
 if __name__ == "__main__":

@@ -61,7 +61,7 @@ impl Always {
         let chain = CertificateDer::pem_slice_iter(certificate.pem.as_bytes()).collect::<Result<_, _>>();
         let key = PrivateKeyDer::from_pem_slice(key.key_pem.as_bytes()).expect("openssl wrote a PEM key");
         let signer =
-            rookery_tls::provider().key_provider.load_private_key(key).expect("ring knows the key type");
+            rookery_tls::provider().key_provider.load_private_key(key).expect("the key type is supported");
         Self(Arc::new(CertifiedKey::new(chain.expect("openssl wrote a PEM certificate"), signer)))
     }
 }

@@ -20,8 +20,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
-use ring::digest::{Context, SHA256};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::blocks::{BlockReader, BlockWriter};
@@ -243,7 +243,7 @@ pub(crate) fn write(
 
 /// The running checksum of a file.
 enum Checksum {
-    /// From `ring`, which has the fastest SHA-256 on processors without SHA extensions.
+    /// From aws-lc-rs, which has the fastest SHA-256 on processors without SHA extensions.
     Sha256(Box<Context>),
     Xxh3(Box<Xxh3>),
 }
@@ -410,7 +410,8 @@ mod tests {
 
     #[test]
     fn the_file_format_follows_the_data_format() {
-        let sha256: fn(&[u8]) -> Vec<u8> = |content| ring::digest::digest(&SHA256, content).as_ref().to_vec();
+        let sha256: fn(&[u8]) -> Vec<u8> =
+            |content| aws_lc_rs::digest::digest(&SHA256, content).as_ref().to_vec();
         let xxh3: fn(&[u8]) -> Vec<u8> =
             |content| [xxhash_rust::xxh3::xxh3_128(content).to_le_bytes(), [0; 16]].concat();
         for (data_format, file_format, expected) in

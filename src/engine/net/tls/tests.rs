@@ -353,7 +353,7 @@ fn a_certificate_without_its_key_fails_the_handshake() {
         let stolen = der(&directory.join(format!("victim-{family}.pem")));
         let key = directory.join(format!("thief-{family}.key"));
         let key = rustls::pki_types::PrivateKeyDer::from_pem_file(key).unwrap();
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).unwrap();
         let forged = Arc::new(rustls::sign::SingleCertAndKey::from(rustls::sign::CertifiedKey::new(
             vec![stolen],
             key,
