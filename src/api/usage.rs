@@ -10,6 +10,7 @@ use rookery_engine::domain::memory::MemoryUse;
 use rookery_engine::domain::memory_parts::MemoryPart;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::lasting_room::ClusterRoom;
+use rookery_engine::store::queues::QueueLimit;
 use rookery_proto::rookery::node::v1::{AskUsage, NodeUsage, answer, question};
 
 use super::operators::{ClusterAnswers, Operators, ask_all};
@@ -17,6 +18,8 @@ use super::operators::{ClusterAnswers, Operators, ask_all};
 /// A space counts as being at its fair share once the free part is within this fraction of its reserve. The last
 /// request that fits never ends exactly at the threshold.
 const FAIR_SHARE_MARGIN: u64 = 4;
+/// A smaller disk reserve would have no effect, and is ignored.
+const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
 /// Asks every node for its latest measurement.
 pub async fn ask_nodes(operators: &dyn Operators) -> ClusterAnswers<NodeUsage> {
@@ -123,6 +126,16 @@ impl ResourceUsage {
         let reserve = (counted as f64 * self.density) as u64;
         // Temporary files must not use up the reserve. Large users leave room for them, and small users need not.
         reserve + self.transient_bytes.min(reserve * HELD_PER_FREE)
+    }
+
+    /// The limit on a space's queues, if this is the use of queues.
+    pub fn queue_limit(&self, catalog: &Catalog, folder: &FolderId, space: &SpaceId) -> QueueLimit {
+        let quota = catalog.folder_quota(folder, self.resource);
+        if let Some(quota) = quota.filter(|quota| self.ledger.of_folder(folder) >= *quota) {
+            return QueueLimit::QuotaReached(quota);
+        }
+        let reserve = self.reserve(catalog, folder, space);
+        QueueLimit::Reserve(if reserve < DISK_RESERVE_BYTES_MIN { 0 } else { reserve })
     }
 
     /// How much a space may still add before it is refused. What other spaces hold in `freed` counts as free.

@@ -7,7 +7,7 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::fairness::SharedResource;
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::store::queues::Queues;
+use rookery_engine::store::queues::{QueueLimit, Queues};
 use rookery_proto::rookery::node::v1::NodeUsage;
 
 use super::kind::WarningKind;
@@ -45,15 +45,12 @@ impl BlockedSpaces {
             let has_queues = held_bytes > 0
                 || catalog.persistent_sessions_of_space_count(&space) > 0
                 || catalog.outputs_of(&space).next().is_some();
-            let quota = catalog.folder_quota(folder, SharedResource::QueueBytes);
-            let quota_bytes = quota.filter(|quota| usage.ledger.of_folder(folder) >= *quota);
-            let is_blocked = quota_bytes.is_some() || room < usage.reserve(catalog, folder, &space);
-            (has_queues && is_blocked).then(|| BlockedSpace {
-                space,
-                folder: folder.clone(),
-                held_bytes,
-                quota_bytes,
-            })
+            let quota_bytes = match usage.queue_limit(catalog, folder, &space) {
+                QueueLimit::QuotaReached(bytes) => Some(bytes),
+                QueueLimit::Reserve(bytes) if room < bytes => None,
+                QueueLimit::Reserve(_) => return None,
+            };
+            has_queues.then(|| BlockedSpace { space, folder: folder.clone(), held_bytes, quota_bytes })
         };
         let spaces: Vec<_> = catalog.all_spaces().filter_map(blocked).collect();
         let largest = match spaces.is_empty() {

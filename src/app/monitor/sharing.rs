@@ -34,8 +34,6 @@ use crate::app::questions::ask_node;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// A smaller disk reserve would have no effect, and is ignored.
-const DISK_RESERVE_BYTES_MIN: u64 = 64 * 1024;
 
 /// A fast client can use up the largest reserve between two polls. So while memory is low, growth by this fraction of
 /// that reserve renews the reserves.
@@ -244,17 +242,11 @@ impl SharingMonitor {
         );
         for space in self.environment.spaces.all() {
             let Some(folder) = catalog.folder_of_space(&space.id) else { continue };
-            let quota = catalog.folder_quota(folder, SharedResource::QueueBytes);
             for (allowance, usage) in
                 [(&*space.queue_allowance, &whole), (&space.draining_allowance, &draining)]
             {
                 allowance.begin_interval(catalog.competitors(folder).exist());
-                if let Some(quota) = quota.filter(|quota| usage.ledger.of_folder(folder) >= *quota) {
-                    allowance.set_quota_reached(quota);
-                } else {
-                    let reserve = usage.reserve(catalog, folder, &space.id);
-                    allowance.set_reserve(if reserve < DISK_RESERVE_BYTES_MIN { 0 } else { reserve });
-                }
+                allowance.set_limit(usage.queue_limit(catalog, folder, &space.id));
             }
         }
     }

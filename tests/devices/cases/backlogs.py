@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from format_10 import HOLD_FORMAT, node_of_format_10, upgrade
@@ -84,7 +85,7 @@ def a_full_output_stops_neither_alarms_nor_replies(stage):
     red.api.call(*red.output("archive", archive.url, topics=[f"{EVENTS}/#", STATE], format="raw"))
     topics = {"event": f"{EVENTS}/boiler", "state": STATE, "custom": "files/boiler"}
     for name, topic in topics.items():
-        keys = {"topics": [topic], "alarm": {"raise": "json > 80"}}
+        keys = {"topics": [topic], "alarm": {"raise": "json > 80"}, "queue": {"bytes": "1GiB"}}
         red.api.call("PUT", f"spaces/red/outputs/{name}", keys)
     same(output_status(red, "event")["problems"], [])
     node.run("output", "pause", "archive")
@@ -113,6 +114,25 @@ def a_full_output_stops_neither_alarms_nor_replies(stage):
     resent = old.message(1, topics["event"], b"120")
     old.send(bytes([resent[0] | 0x08]) + resent[1:], old.message(2, STATE, b"20"), old.message(3, topics["custom"], b"120"))
     until_active("custom")
+
+    # A fast publisher gets beyond the quota between two measurements.
+    node.run("quota", "set", "red", "--queue-bytes=1MiB")
+    until(lambda: "queue_quota_reached" in str(red.api.get("warnings")), "the quota is reached")
+    same(device.verdict_on(b"120", topics["event"]), QUOTA_EXCEEDED)
+    until_active("custom", "event")
+    # A rule that does not keep up takes no more.
+    node.run("output", "pause", "event")
+
+    def is_refused():
+        before = output_status(red, "event")["waiting"]
+        same(device.verdict_on(os.urandom(PAYLOAD_BYTES), topics["event"]), QUOTA_EXCEEDED)
+        time.sleep(0.5)
+        status = output_status(red, "event")
+        return status["waitingBytes"] >= MIB and status["waiting"] == before
+
+    until(is_refused, "the paused rule gets no copy")
+    node.run("output", "resume", "event")
+    node.run("quota", "set", "red", "--queue-bytes=4MiB")
 
     def reply(publish):
         publish(f"{EVENTS}/replies/{old.next().topic.rpartition('/')[2]}")

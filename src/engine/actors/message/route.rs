@@ -116,15 +116,21 @@ impl QueuedRoute {
     }
 
     /// The alarm rules on this route that can take a message in the partition `home`.
+    ///
+    /// A fast publisher can fill an output up to the quota or fair share between two measurements. So these do not
+    /// stop a rule that keeps up.
     #[cold]
     pub fn alarm_rules_with_room(&self, catalog: &CatalogHandle, queues: &Queues, home: u16) -> Vec<QueueId> {
-        if queues.load_for(home, &self.allowance) != PartitionLoad::Free {
+        if queues.load(home) != PartitionLoad::Free {
             return Vec::new();
         }
         let mut rules = outputs(&self.copies).to_vec();
         catalog.read(|it| {
-            rules.retain(|id| it.output_of_queue(*id).is_some_and(|output| output.alarm.is_some()))
+            rules.retain(|id| it.output_of_queue(*id).is_some_and(|output| output.alarm.is_some()));
         });
+        if queues.load_for(home, &self.allowance) != PartitionLoad::Free {
+            rules.retain(|id| !self.allowance.is_lagging(*id));
+        }
         rules.retain(|id| self.allowance.full_output(&[*id]).is_none());
         rules
     }

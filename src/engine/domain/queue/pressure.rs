@@ -10,7 +10,7 @@
 //!
 //! Outputs stop at seven eighths too, so their growth never causes a trim.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::policy::QueuePolicy;
 use super::{QueueId, water_level};
@@ -76,6 +76,10 @@ impl SpaceBacklog {
         self.unbounded().map(|it| (it.id, of_all.min(it.bytes() as f64 / large_bytes).min(1.0))).collect()
     }
 
+    fn lagging(&self) -> BTreeSet<QueueId> {
+        self.joint.iter().filter(|it| it.bytes() >= LARGE_BYTES_MIN).map(|it| it.id).collect()
+    }
+
     fn trim(&self) -> Option<TrimLevels> {
         let share = |headroom_bytes| self.held_bytes.saturating_add(headroom_bytes);
         let unbounded_bytes = self.unbounded_bytes();
@@ -122,6 +126,8 @@ pub struct QueuePressure {
     /// How full each output without a size limit is, from 0 to 1. Small backlogs may be missing.
     pub fills: BTreeMap<QueueId, f64>,
     pub trim: Option<TrimLevels>,
+    /// The joint queues that hold more than may be in flight.
+    pub lagging: BTreeSet<QueueId>,
 }
 
 impl QueuePressure {
@@ -143,7 +149,11 @@ impl PressureGauge {
     /// Adds a measurement, and returns the pressure that is in force until the next one.
     pub fn update(&mut self, backlog: &SpaceBacklog) -> QueuePressure {
         let mut fills = backlog.fills();
-        self.recent.push_back(QueuePressure { fills: fills.clone(), trim: backlog.trim() });
+        self.recent.push_back(QueuePressure {
+            fills: fills.clone(),
+            trim: backlog.trim(),
+            ..Default::default()
+        });
         if self.recent.len() > AGREEING_MEASUREMENTS {
             self.recent.pop_front();
         }
@@ -154,7 +164,8 @@ impl PressureGauge {
         }
         let trims: Option<Vec<_>> = self.recent.iter().map(|it| it.trim.as_ref()).collect();
         let agreed = trims.filter(|trims| trims.len() == AGREEING_MEASUREMENTS).into_iter().flatten();
-        let pressure = QueuePressure { fills, trim: agreed.max_by_key(|it| it.level_bytes).cloned() };
+        let trim = agreed.max_by_key(|it| it.level_bytes).cloned();
+        let pressure = QueuePressure { fills, trim, lagging: backlog.lagging() };
         self.full = pressure.full_outputs().collect();
         pressure
     }

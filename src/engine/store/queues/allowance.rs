@@ -24,6 +24,15 @@ const AT_QUOTA: u64 = u64::MAX;
 /// A new byte can briefly take this much room: in the log, in a table, and as the input and output of a compaction.
 const ROOM_PER_ADDED_BYTE: u64 = 4;
 
+/// What keeps a space from adding to its queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueLimit {
+    /// Messages are allowed while at least this many bytes are free on the disks.
+    Reserve(u64),
+    /// All messages are refused, because the folder has reached this quota.
+    QuotaReached(u64),
+}
+
 /// The current limit on the queues of one space. The default allows everything.
 #[derive(Debug, Default)]
 pub struct QueueAllowance {
@@ -40,15 +49,16 @@ pub struct QueueAllowance {
 }
 
 impl QueueAllowance {
-    /// Allows messages while at least this many bytes are free on the disks.
-    pub fn set_reserve(&self, bytes: u64) {
-        self.reserve_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Refuses all messages, because the folder has reached this quota.
-    pub fn set_quota_reached(&self, quota_bytes: u64) {
-        self.quota_bytes.store(quota_bytes, Ordering::Relaxed);
-        self.reserve_bytes.store(AT_QUOTA, Ordering::Relaxed);
+    /// Sets the limit until the next measurement.
+    pub fn set_limit(&self, limit: QueueLimit) {
+        let reserve_bytes = match limit {
+            QueueLimit::Reserve(bytes) => bytes,
+            QueueLimit::QuotaReached(quota_bytes) => {
+                self.quota_bytes.store(quota_bytes, Ordering::Relaxed);
+                AT_QUOTA
+            }
+        };
+        self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
     }
 
     /// Sets which outputs are full, and how far `auto` queues are trimmed.
@@ -70,6 +80,11 @@ impl QueueAllowance {
             return None;
         }
         self.pressure.read().full_outputs().find(|id| outputs.contains(id))
+    }
+
+    /// Whether this output holds more than may be in flight.
+    pub fn is_lagging(&self, output: QueueId) -> bool {
+        self.pressure.read().lagging.contains(&output)
     }
 
     /// For a message that cannot be rejected. See [`copies::skip_full_outputs`].
@@ -161,7 +176,7 @@ mod tests {
         assert_eq!(allowance.load(|| 1000), PartitionLoad::Congested);
         allowance.begin_interval(true);
         assert_eq!(allowance.load(|| 1000), PartitionLoad::Free);
-        allowance.set_reserve(1001);
+        allowance.set_limit(QueueLimit::Reserve(1001));
         assert_eq!(allowance.load(|| 1000), PartitionLoad::Full);
     }
 
@@ -185,7 +200,7 @@ mod tests {
     #[test]
     fn a_burst_leaves_half_of_the_reserve() {
         let allowance = QueueAllowance::default();
-        allowance.set_reserve(1000);
+        allowance.set_limit(QueueLimit::Reserve(1000));
         assert_eq!(add_until_congested(&allowance, 1000), 126);
     }
 }

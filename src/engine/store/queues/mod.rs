@@ -48,7 +48,7 @@ pub use rookery_cluster::partitions::{PartitionLoad, PendingRequest, QueueDisk};
 use rookery_cluster::partitions::{PartitionOptions, PartitionOwner, PartitionStatus, Partitions};
 use tokio::sync::oneshot;
 
-pub use self::allowance::QueueAllowance;
+pub use self::allowance::{QueueAllowance, QueueLimit};
 pub use self::directory::{QueueDirectory, QueueSignals};
 use self::large_messages::LargeMessages;
 pub use self::metrics::{QueueBacklog, QueueMetrics, SizeClass};
