@@ -49,7 +49,7 @@ const SYNC_SLOW: Duration = Duration::from_millis(20);
 const SYNC_TOO_SLOW: Duration = Duration::from_millis(150);
 
 /// Warn when a certificate expires within this time.
-const CERTIFICATE_SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+const CERTIFICATE_SOON: Duration = Duration::from_hours(30 * 24);
 
 const COLUMNS: &[Column] = &[NAME, Column::new("RESULT", "result"), Column::new("FINDING", "finding")];
 

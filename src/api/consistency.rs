@@ -109,8 +109,8 @@ pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok().filter(|_| number.len() <= 8)?;
     match unit {
-        "H" => Some(Duration::from_secs(number * 3600)),
-        "M" => Some(Duration::from_secs(number * 60)),
+        "H" => Some(Duration::from_hours(number)),
+        "M" => Some(Duration::from_mins(number)),
         "S" => Some(Duration::from_secs(number)),
         "m" => Some(Duration::from_millis(number)),
         "u" => Some(Duration::from_micros(number)),
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn the_deadline_of_a_call_is_read_in_all_its_units() {
         let read = |text: &str| deadline(&headers(DEADLINE, text));
-        assert_eq!(read("2H"), Some(Duration::from_secs(7200)));
+        assert_eq!(read("2H"), Some(Duration::from_hours(2)));
         assert_eq!(read("3M"), Some(Duration::from_secs(180)));
         assert_eq!(read("99999999S"), Some(Duration::from_secs(99_999_999)));
         assert_eq!(read("1500m"), Some(Duration::from_millis(1500)));

@@ -62,7 +62,7 @@ impl UpdateMask {
 /// Splits a path into its field and optional entry key.
 fn split(path: &str) -> Option<(String, Option<String>)> {
     let Some((field, entry)) = path.split_once('.') else { return Some((path.to_owned(), None)) };
-    let key = match entry.strip_prefix('`').and_then(|entry| entry.strip_suffix('`')) {
+    let key = match entry.strip_circumfix('`', '`') {
         Some(quoted) => {
             let key = quoted.replace("``", "`");
             // Every backtick inside must be doubled.

@@ -290,6 +290,8 @@ fn read(name: &str) -> Result<String, KubernetesError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -299,7 +301,7 @@ mod tests {
         let pod = Pod::new("rookery-edge-12", "iot".to_owned()).unwrap();
         assert_eq!((pod.set.as_str(), pod.ordinal), ("rookery-edge", 12));
         for name in ["rookery", "rookery-", "rookery-x", ""] {
-            assert!(matches!(Pod::new(name, String::new()), Err(KubernetesError::PodName(_))), "{name}");
+            assert_matches!(Pod::new(name, String::new()), Err(KubernetesError::PodName(_)), "{name}");
         }
     }
 

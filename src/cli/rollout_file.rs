@@ -122,7 +122,7 @@ impl RolloutFile {
                 ("registry", error.to_string())
             }
             CliError::Refused { message, fields, .. } if fields.len() == 1 => {
-                let rule = message.strip_prefix(&format!("{}: ", fields[0])).unwrap_or(message);
+                let rule = message.trim_prefix(&format!("{}: ", fields[0]));
                 (fields[0].trim_start_matches("spec."), rule.to_owned())
             }
             _ => return error,

@@ -38,7 +38,7 @@ pub fn readings(written: &str) -> Vec<Value> {
 
 /// Parses a list of strings in brackets. Only items that contain a comma or bracket need quotes.
 fn list(written: &str) -> Option<Value> {
-    let mut rest = written.strip_prefix('[')?.strip_suffix(']')?.trim();
+    let mut rest = written.strip_circumfix('[', ']')?.trim();
     let mut items = Vec::new();
     while !rest.is_empty() {
         let mut ends = rest.match_indices(',').map(|(end, _)| end).chain([rest.len()]);

@@ -436,7 +436,7 @@ fn documented() -> Vec<(String, String, Vec<String>)> {
         }
         let cells: Vec<String> = line.split('|').map(|cell| cell.trim().to_owned()).collect();
         if cells.len() > 3 {
-            let keys = cells[1].split(", ").filter_map(|key| key.strip_prefix('`')?.strip_suffix('`'));
+            let keys = cells[1].split(", ").filter_map(|key| key.strip_circumfix('`', '`'));
             rows.extend(keys.map(|key| (section.clone(), key.to_owned(), cells[2..].to_vec())));
         }
     }

@@ -101,11 +101,7 @@ pub async fn run(arguments: &DemoArguments) -> Result<(), DemoError> {
 }
 
 fn expect(what: &'static str, found: &str, expected: &'static str) -> Result<(), DemoError> {
-    (found == expected).then_some(()).ok_or_else(|| DemoError::Unexpected {
-        what,
-        found: found.to_owned(),
-        expected,
-    })
+    (found == expected).ok_or_else(|| DemoError::Unexpected { what, found: found.to_owned(), expected })
 }
 
 fn say(line: &str) -> Result<(), DemoError> {

@@ -24,7 +24,7 @@ pub const AREA: &str = "cellar";
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the device waits for a message before it starts waiting again.
-const IDLE: Duration = Duration::from_secs(3600);
+const IDLE: Duration = Duration::from_hours(1);
 
 /// Sets `silent_after` for the device's area.
 pub async fn set_threshold(api: &mut Client, fleet: &DemoFleet) -> Result<(), DemoError> {

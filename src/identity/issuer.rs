@@ -33,7 +33,7 @@ use crate::settings::endpoint::open_secrets;
 use crate::settings::resource::IdentityKind;
 use crate::statistics::SourceStatistics;
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// Anybody can send a token with an unknown key, so clients cause at most one fetch in this time.
 const CLIENT_FETCH_INTERVAL: Duration = Duration::from_secs(60);
 /// How many unknown key IDs are remembered.

@@ -15,7 +15,7 @@ use crate::settings::resource::IdentityKind;
 
 const LOG_TARGET: &str = "rookery::identity";
 /// An authenticator is called only when clients connect, so an old failure says nothing about its current state.
-const FAILURE_REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
+const FAILURE_REPORTED_FOR: Duration = Duration::from_mins(15);
 /// Failures of one source are logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 

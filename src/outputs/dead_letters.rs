@@ -291,6 +291,8 @@ fn parse_token(token: &str) -> Result<(u16, Option<QueuePosition>), InvalidKey> 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// A temporary failure would make a merging output back off, and report that it is retrying.
@@ -299,8 +301,8 @@ mod tests {
         let failure =
             |rejection| NotPublished::from(PublisherError::NotStored(StoreError::Rejected(rejection)));
         let conflict = failure(Rejection::OtherVersion { given: 1, current: 2 });
-        assert!(matches!(conflict, NotPublished::Conflict(_)), "{conflict:?}");
+        assert_matches!(conflict, NotPublished::Conflict(_));
         let full = failure(Rejection::SpoolFull);
-        assert!(matches!(full, NotPublished::NotNow(_)), "{full:?}");
+        assert_matches!(full, NotPublished::NotNow(_));
     }
 }

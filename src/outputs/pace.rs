@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// The longest pause that a target may ask for.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 /// Each step down costs a whole timeout, so requests shrink faster than they grow.
 const SHRINK_FACTOR: usize = 4;
 

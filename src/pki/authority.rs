@@ -28,16 +28,16 @@ use super::{ServerIdentity, ServerNames, ServerPkiError, Validity, files, validi
 /// Log filters name this target, so it does not follow the module path.
 const LOG_TARGET: &str = "rookery::net::pki::authority";
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// The common name prefix of generated CAs.
 const AUTHORITY_NAME: &str = "Rookery private CA";
 
 /// Life of a server certificate: 825 days, the most that Apple's platforms accept.
-const SERVER_LIFE: Duration = Duration::from_secs(825 * 24 * 60 * 60);
+const SERVER_LIFE: Duration = Duration::from_hours(825 * 24);
 
 /// A server certificate is renewed when it expires within this time.
-const SERVER_RENEWAL: Duration = Duration::from_secs(180 * 24 * 60 * 60);
+const SERVER_RENEWAL: Duration = Duration::from_hours(180 * 24);
 
 /// The certificate and key files of the CA and the server.
 pub(super) struct Paths {

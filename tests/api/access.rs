@@ -1,5 +1,6 @@
 //! Tokens with roles in folders, and the audit log, through the real server.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _, Value};
@@ -262,7 +263,7 @@ fn no_method_lets_a_role_in_one_folder_into_another() {
             for method in service.methods().filter(|method| is_served && !method.is_client_streaming()) {
                 let path = format!("/{}/{}", service.full_name(), method.name());
                 let found = call(&contractor, &path, DynamicMessage::new(method.input()), &ids).await;
-                assert!(matches!(found, Code::PermissionDenied | Code::NotFound), "{path}: {found:?}");
+                assert_matches!(found, Code::PermissionDenied | Code::NotFound, "{path}");
                 called += 1;
             }
         }

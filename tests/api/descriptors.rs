@@ -1,5 +1,6 @@
 //! The wire definitions are the published ones: compared with the official SDK's own descriptors.
 
+use std::assert_matches;
 use std::fs;
 
 use rookery_harness::paths::repository;
@@ -18,5 +19,5 @@ fn wire_definitions_equal_the_official_ones() {
     // 400 is well below the real number: a guard against comparing nothing.
     let compared =
         report.output.lines().last().and_then(|line| line.split(' ').next()).map(str::parse::<u32>);
-    assert!(matches!(compared, Some(Ok(400..))), "{}", report.output);
+    assert_matches!(compared, Some(Ok(400..)), "{}", report.output);
 }

@@ -36,7 +36,7 @@ fn output(folder: &Folder, arguments: &[&str]) -> Output {
 
 /// The cells of a table, with its headings.
 pub fn cells(table: &str) -> Vec<Vec<&str>> {
-    let rows = table.lines().filter_map(|line| line.strip_prefix('|')?.strip_suffix('|'));
+    let rows = table.lines().filter_map(|line| line.strip_circumfix('|', '|'));
     rows.map(|row| row.split('|').map(str::trim).collect()).collect()
 }
 

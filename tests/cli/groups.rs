@@ -25,7 +25,7 @@ async fn member(node: &Node, registry: &str, connect: Connect, filter: &str) -> 
 
 /// The cells of the rows of the table in an output.
 fn rows(output: &str) -> Vec<Vec<&str>> {
-    let lines = output.lines().filter_map(|line| line.strip_prefix('|')?.strip_suffix('|'));
+    let lines = output.lines().filter_map(|line| line.strip_circumfix('|', '|'));
     lines.skip(1).map(|line| line.split('|').map(str::trim).collect()).collect()
 }
 

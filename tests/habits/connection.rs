@@ -1,5 +1,6 @@
 //! An MQTT connection over any transport, which reads and acknowledges only when asked to.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use rookery_harness::{
@@ -60,7 +61,7 @@ impl Connection {
     pub async fn connected(node: &Node, transport: Transport, connect: &Connect) -> Self {
         let mut connection = Self::open(node, transport, connect).await;
         let answer = connection.next().await;
-        assert!(matches!(answer, Packet::ConnAck { code: 0, .. }), "{answer:?}");
+        assert_matches!(answer, Packet::ConnAck { code: 0, .. });
         connection
     }
 

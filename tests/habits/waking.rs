@@ -1,5 +1,6 @@
 //! Devices that wake, exchange a few packets, and leave at the last response.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rookery_harness::{
@@ -65,7 +66,7 @@ impl<'a> Fleet<'a> {
             .flat_map(|(payload, identifier)| publish(&topic, payload, 1, identifier));
         backend.send(&packets.collect::<Vec<_>>()).await;
         for _ in payloads {
-            assert!(matches!(backend.next().await, Some(Packet::PubAck(_))));
+            assert_matches!(backend.next().await, Some(Packet::PubAck(_)));
         }
     }
 }
@@ -160,7 +161,7 @@ fn a_repeated_subscription_delivers_the_config_without_a_commit_and_loses_nothin
         assert!(metric("rookery_raft_applied_index") - before < 25.0);
         // The device leaves without acknowledging the config, so the next connection gets it.
         device.send(&[packet::subscribe(1, &[(CONFIG, 1)])]).await;
-        assert!(matches!(device.next().await, Packet::SubAck { .. }));
+        assert_matches!(device.next().await, Packet::SubAck { .. });
         device.close_patiently().await;
         fleet.api.until_queued(id, 1).await;
         let mut device = fleet.wake(0).await;
@@ -205,7 +206,7 @@ fn a_busy_device_ends_with_its_new_config_without_the_retain_flag() {
 
         let mut busy = fleet.wake(0).await;
         busy.send(&[packet::subscribe(1, &[(CONFIG, 1)])]).await;
-        assert!(matches!(busy.next().await, Packet::SubAck { .. }));
+        assert_matches!(busy.next().await, Packet::SubAck { .. });
         fleet.send(0, "config", &["new".to_owned()]).await;
         let mut received: Vec<Message> = Vec::new();
         while !received.iter().any(|message| message.text() == "new") {

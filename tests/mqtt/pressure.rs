@@ -1,5 +1,6 @@
 //! A subscriber that reads nothing costs bounded memory and costs nobody else a message.
 
+use std::assert_matches;
 use std::fs;
 
 use rookery_harness::{
@@ -85,7 +86,7 @@ fn stalled_qos_1_subscriber_is_closed_and_nobody_else_is() {
         }
         // Its queue of 1 MiB was full after 16 messages.
         while let Some(packet) = stalled.next().await {
-            assert!(matches!(packet, Packet::Publish(_)), "{packet:?}");
+            assert_matches!(packet, Packet::Publish(_));
         }
         healthy.fence().await;
         device.fence().await;

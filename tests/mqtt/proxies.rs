@@ -1,5 +1,6 @@
 //! The PROXY protocol, and listeners with several addresses.
 
+use std::assert_matches;
 use std::net::Ipv4Addr;
 
 use rookery_harness::{
@@ -50,14 +51,14 @@ fn the_address_of_the_client_is_the_one_in_the_header() {
             let opened = Wire::tls_behind(header, BALANCER, at, &ca, &options).await;
             let mut wire = opened.expect("TLS begins behind the header");
             wire.send(&Connect::new(&unique_client_id()).encode()).await.expect("the server reads");
-            assert!(matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 0, .. })));
+            assert_matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 0, .. }));
             let is_it =
                 |line: &str| line.contains("connected") && line.contains(&format!("address: \"{address}\""));
             node.wait_for_log(is_it, address);
         }
         // On the plain port, too; and others connect as always.
         let mut wire = plain(&node, BALANCER, &[HEADER, &Connect::new("nobody").encode()].concat()).await;
-        assert!(matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 5, .. })));
+        assert_matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 5, .. }));
         node.wait_for_log(
             |line| line.contains("refused") && line.contains("peer=203.0.113.9:4660"),
             "the refusal",
@@ -116,7 +117,7 @@ fn invalid_missing_or_untrusted_proxy_headers_close_the_connection() {
         assert!(Wire::tls_behind(HEADER, new_source(), at, &ca, &TlsOptions::default()).await.is_err());
         // From the balancer itself the claim proves nothing either.
         let mut claimed = plain(&node, BALANCER, &forged).await;
-        assert!(matches!(next(&mut claimed).await, Some(Packet::ConnAck { code: 5, .. })));
+        assert_matches!(next(&mut claimed).await, Some(Packet::ConnAck { code: 5, .. }));
         fixture.connect(Role::D2).await.fence().await;
     });
 }
@@ -137,7 +138,7 @@ fn one_listener_has_several_addresses() {
             let opened = Wire::tls(address, &node.ca_pem(), &options).await;
             let mut wire = opened.expect("each address serves TLS");
             wire.send(&Connect::new(&unique_client_id()).encode()).await.expect("the server reads");
-            assert!(matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 0, .. })), "{address}");
+            assert_matches!(next(&mut wire).await, Some(Packet::ConnAck { code: 0, .. }), "{address}");
         }
     });
 }

@@ -1,5 +1,6 @@
 //! Quality of service, order, retain flag and the in-flight window (U-M2, U-M4). QoS 2 is in `standard`.
 
+use std::assert_matches;
 use std::collections::HashSet;
 
 use rookery_harness::{
@@ -77,7 +78,7 @@ async fn burst(device: &mut Client, topic: &str) {
     }
     device.send(&bytes).await;
     for _ in 0..BURST {
-        assert!(matches!(device.next().await, Some(Packet::PubAck(_))));
+        assert_matches!(device.next().await, Some(Packet::PubAck(_)));
     }
 }
 
@@ -157,7 +158,7 @@ fn stored_messages_come_after_the_suback() {
         let mut backend = fixture.connect(Role::R).await;
         backend.send(&packet::subscribe(1, &[(&topic, 1)])).await;
         assert_eq!(backend.next().await, Some(Packet::SubAck { packet_identifier: 1, codes: vec![1] }));
-        assert!(matches!(backend.next().await, Some(Packet::Publish(_))));
+        assert_matches!(backend.next().await, Some(Packet::Publish(_)));
     });
 }
 

@@ -1,5 +1,6 @@
 //! Retained messages on custom topics, in brokers and in registries with topic rules (U-M4).
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_harness::{
@@ -214,7 +215,7 @@ async fn publish_all(publisher: &mut Client, payload: &str) {
         }
         publisher.send(&bytes).await;
         for _ in 0..500 {
-            assert!(matches!(publisher.next().await, Some(Packet::PubAck(_))));
+            assert_matches!(publisher.next().await, Some(Packet::PubAck(_)));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What waits behind a small in-flight window: stored messages before live ones, open messages, expired ones.
 
+use std::assert_matches;
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use rookery_harness::{
@@ -181,13 +182,13 @@ fn live_messages_wait_for_the_pubrel_of_a_stored_one_but_not_for_ever() {
         let subscribe = [packet::subscribe(1, &[("t", 2)]), live].concat();
         let receipt = packet::acknowledgement(packet::PUBREC, 1);
         panel.send(&[subscribe.clone(), receipt].concat()).await;
-        assert!(matches!(panel.next().await, Some(Packet::SubAck { .. })));
+        assert_matches!(panel.next().await, Some(Packet::SubAck { .. }));
         assert_eq!(panel.receive().await.text(), "old");
         assert_eq!(panel.next().await, Some(Packet::PubRel(1)));
         assert_eq!(panel.receive().await.text(), "new");
 
         panel.send(&subscribe).await;
-        assert!(matches!(panel.next().await, Some(Packet::SubAck { .. })));
+        assert_matches!(panel.next().await, Some(Packet::SubAck { .. }));
         assert_eq!(panel.receive().await.text(), "old");
         assert_eq!(panel.receive().await.text(), "new", "although the PUBREC never comes");
     });

@@ -43,7 +43,7 @@ fn modules<'a>(package: &str, sources: &'a [Source]) -> BTreeMap<Module, &'a Sou
     let of_package =
         sources.iter().filter(|source| !source.is_test_file() && package_of(source) == Some(package));
     let named = of_package.filter_map(|source| {
-        let inner = source.path.strip_prefix(package)?.strip_prefix('/')?.strip_suffix(".rs")?;
+        let inner = source.path.strip_prefix(package)?.strip_circumfix('/', ".rs")?;
         let words = inner.split('/').filter(|word| !["mod", "lib"].contains(word));
         let module = std::iter::once(package).chain(words).map(str::to_owned).collect();
         Some((module, source))

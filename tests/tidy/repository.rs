@@ -134,8 +134,8 @@ impl Source {
     /// The module path in the program or its engine, empty for the root of either; `None` for files of other packages
     /// and suites.
     pub fn module(&self) -> Option<Vec<String>> {
-        let inner = self.path.strip_prefix("src/")?.strip_suffix(".rs")?;
-        let inner = inner.strip_prefix("engine/").unwrap_or(inner);
+        let inner = self.path.strip_circumfix("src/", ".rs")?;
+        let inner = inner.trim_prefix("engine/");
         let mut module: Vec<_> = inner.split('/').map(str::to_owned).collect();
         if module.last().is_some_and(|last| last == "mod") {
             module.pop();

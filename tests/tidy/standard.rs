@@ -166,7 +166,7 @@ fn check(file: &File, sections: Sections, tests: &BTreeSet<&str>, findings: &mut
 
 /// Number and last column of a row that begins with a number.
 fn row(line: &str) -> Option<(&str, &str)> {
-    let mut cells = line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ");
+    let mut cells = line.strip_circumfix("| ", " |")?.split(" | ");
     let statement = cells.next().filter(|cell| cell.starts_with(|first: char| first.is_ascii_digit()))?;
     Some((statement, cells.last()?))
 }

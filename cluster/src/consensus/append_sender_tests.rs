@@ -1,5 +1,6 @@
 //! Tests of [`AppendSender`], against a gRPC follower in memory that responds only when the test tells it to.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::io;
 
@@ -183,7 +184,7 @@ async fn a_late_response_does_not_answer_another_request() {
     let mut fixture = Fixture::new();
     fixture.send(append(1, 2), &[(Purpose::Raft, (1, 2), Some(Success))]).await.unwrap();
     let sent_at = Instant::now();
-    assert!(matches!(fixture.sender.send(&append(2, 3)).await, Err(CallFailure::TimedOut(_))));
+    assert_matches!(fixture.sender.send(&append(2, 3)).await, Err(CallFailure::TimedOut(_)));
     assert_eq!(sent_at.elapsed().as_secs(), CALL_TIMEOUT.as_secs());
     fixture.arrivals.try_recv().unwrap().respond(Success);
     let response = fixture.send(append(5, 6), &[(Purpose::Raft, (5, 6), Some(Conflict))]).await;

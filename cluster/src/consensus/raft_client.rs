@@ -29,7 +29,7 @@ const CHUNK_BYTES: Threshold = Threshold::new(64 * 1024, 1024);
 /// The transfer is abandoned if the receiver accepts no chunk for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the last chunk the receiver checks and restores the whole snapshot.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(5);
 /// Time between calls to a node that cannot be reached.
 const BACKOFF: Duration = Duration::from_millis(200);
 /// Shorter outages are not logged, because a newly admitted member needs time to open its log.

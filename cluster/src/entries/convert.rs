@@ -149,6 +149,7 @@ pub(crate) fn vote_response<Types: RaftTypes>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use openraft::EntryPayload;
@@ -179,12 +180,12 @@ mod tests {
         assert_eq!((back.vote, back.prev_log_id, back.leader_commit), (request.vote, Some(id(4)), None));
         assert!(back.entries == request.entries);
         let without_vote = proto::AppendEntriesRequest { vote: None, ..append_message(&request) };
-        assert!(matches!(append_request(without_vote), Err(ConvertError::NoVote)));
+        assert_matches!(append_request(without_vote), Err(ConvertError::NoVote));
         let garbage = proto::AppendEntriesRequest {
             entries: vec![bytes::Bytes::from_static(b"\x01\xff")],
             ..append_message(&request)
         };
-        assert!(matches!(append_request(garbage), Err(ConvertError::Entry(_))));
+        assert_matches!(append_request(garbage), Err(ConvertError::Entry(_)));
     }
 
     #[test]
@@ -211,7 +212,7 @@ mod tests {
         for answer in answers {
             assert_eq!(append_response(append_response_message(&answer)).unwrap(), answer);
         }
-        assert!(matches!(append_response(proto::AppendEntriesResponse::default()), Err(ConvertError::Empty)));
+        assert_matches!(append_response(proto::AppendEntriesResponse::default()), Err(ConvertError::Empty));
         let vote = VoteResponse::<TypeConfig>::new(Vote::new(8, 3), Some(id(2)), true);
         assert_eq!(vote_response(vote_response_message(&vote)).unwrap(), vote);
         let request = VoteRequest::<TypeConfig>::new(Vote::new(8, 3), None);

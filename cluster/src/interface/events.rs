@@ -137,6 +137,8 @@ impl ClusterEvents {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -151,7 +153,7 @@ mod tests {
         let kept = events.since(0);
         assert_eq!((kept.len(), kept[0].sequence), (KEPT_MAX, 6));
         assert_eq!(events.since(KEPT_MAX as u64 + 4).len(), 1);
-        assert!(matches!(receiver.try_recv(), Err(broadcast::error::TryRecvError::Lagged(_))));
+        assert_matches!(receiver.try_recv(), Err(broadcast::error::TryRecvError::Lagged(_)));
         let first = receiver.try_recv().unwrap().sequence;
         assert_eq!(receiver.try_recv().unwrap().sequence, first + 1);
     }

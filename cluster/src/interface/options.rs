@@ -15,7 +15,7 @@ use crate::interface::disk_space::{DiskProbe, StatvfsProbe};
 use crate::interface::formats::Release;
 use crate::interface::group_commit::COMMIT_INTERVAL;
 
-pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_hours(24);
 
 const SNAPSHOT_ENTRIES: Threshold<u64> = Threshold::new(50_000, 1000);
 const SNAPSHOT_LOG_BYTES: Threshold<u64> = Threshold::new(64 * 1024 * 1024, 1024 * 1024);

@@ -297,6 +297,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const TARGET: EpochPair = EpochPair { sender: 3, receiver: 4 };
@@ -337,7 +339,7 @@ mod tests {
         let ended = peer.end_unless(Some(EpochPair { receiver: 9, ..TARGET }));
         assert_eq!(ended, Some(EndedPair { could_send: true, changed_load: true }));
         assert_eq!(peer.send(Bytes::from_static(b"b")), None, "between the epochs");
-        assert!(matches!(peer.next(attempt), SenderStep::End));
+        assert_matches!(peer.next(attempt), SenderStep::End);
         assert_eq!(peer.answered(attempt, 1), Ok(AckOutcome::default()), "too late");
         assert!(peer.attempt(TARGET).is_none());
         peer.begin(Some(EpochPair { receiver: 9, ..TARGET }), 1);
@@ -354,7 +356,7 @@ mod tests {
         let first = open(&peer, 0);
         assert_eq!(sent(&peer, first), [1, 2, 3]);
         let second = open(&peer, 1);
-        assert!(matches!(peer.next(first), SenderStep::End));
+        assert_matches!(peer.next(first), SenderStep::End);
         assert!(!peer.broken(first), "it is not the current one");
         assert_eq!(sent(&peer, second), [2, 3]);
         assert_eq!(peer.statistics().chunks_resent, 2);

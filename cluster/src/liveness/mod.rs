@@ -463,7 +463,6 @@ async fn check_expiry(node: Weak<Inner>, mut state: watch::Receiver<LeaseState>)
 }
 
 fn shortened(mut version: String) -> String {
-    let end = (0..=VERSION_BYTES_MAX.min(version.len())).rev().find(|end| version.is_char_boundary(*end));
-    version.truncate(end.unwrap_or(0));
+    version.truncate(version.floor_char_boundary(VERSION_BYTES_MAX));
     version
 }

@@ -297,6 +297,8 @@ fn list(labels: &BTreeSet<Label>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn label(name: &str) -> Label {
@@ -364,7 +366,7 @@ mod tests {
         let anew = candidate("c", 3, &["c"]);
         joiner.outdate("c:8550", &anew);
         joiner.note("c:8550", anew, now);
-        assert!(matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x"));
+        assert_matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x");
         // A cluster with other known members is kept.
         let two = HelloOutcome::Member {
             cluster_id: "x".to_owned(),
@@ -372,7 +374,7 @@ mod tests {
         };
         joiner.note("b:8550", two, now);
         joiner.outdate("b:8550", &candidate("b", 3, &["b"]));
-        assert!(matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x"));
+        assert_matches!(joiner.decide(now), FoundingDecision::Join { cluster_id, .. } if cluster_id == "x");
     }
 
     #[test]
@@ -429,7 +431,7 @@ mod tests {
         other.note("c:8550", candidate("c", 3, &all), later);
         waits_for(&other, later, "lost contact with a at a:8550");
         other.note("a:8550", member("x"), later);
-        assert!(matches!(other.decide(later), FoundingDecision::Join { .. }));
+        assert_matches!(other.decide(later), FoundingDecision::Join { .. });
     }
 
     #[test]
@@ -439,7 +441,7 @@ mod tests {
         lowest.note("b:8550", candidate("b", 3, &["a", "b", "c"]), now);
         lowest.note("c:8550", candidate("c", 3, &["a", "b", "c"]), now);
         lowest.note("c:8550", member("x"), now);
-        assert!(matches!(lowest.decide(now), FoundingDecision::Join { .. }));
+        assert_matches!(lowest.decide(now), FoundingDecision::Join { .. });
         lowest.note("b:8550", member("y"), now);
         waits_for(&lowest, now, "different clusters: x (");
     }

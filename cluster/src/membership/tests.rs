@@ -1,5 +1,6 @@
 //! Tests hello and join requests over real connections, against mock members that only issue certificates.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -248,7 +249,7 @@ async fn a_node_with_another_secret_gets_nothing() {
     let stranger = Dialer::new(None, secret("some other secret of 24 bytes"));
     let hello = HelloRequest { nonce: nonce(), ..HelloRequest::default() };
     let refused = within(stranger.hello(one.address, hello)).await.unwrap_err();
-    assert!(matches!(refused, DialError::Secret(_)), "{refused}");
+    assert_matches!(refused, DialError::Secret(_));
     let join = JoinRequest {
         nonce: nonce(),
         name: "evil".to_owned(),

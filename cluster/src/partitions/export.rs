@@ -16,7 +16,7 @@ use super::records;
 /// Maximum concurrent exports. A further export evicts the least recently used one, whose reader must restart.
 const EXPORTS_MAX: usize = 4;
 /// Idle timeout of an export, which pins files of the tree.
-const IDLE_MAX: Duration = Duration::from_secs(300);
+const IDLE_MAX: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
 pub(super) struct Exports(BTreeMap<u64, Export>);

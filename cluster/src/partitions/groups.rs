@@ -38,7 +38,7 @@ use crate::interface::options::SyncObserver;
 /// Timeout of an RPC to another replica, even if its node is reachable.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout while the link is congested. A retry would only queue the same data a second time.
-const CONGESTED_CALL_TIMEOUT: Duration = Duration::from_secs(300);
+const CONGESTED_CALL_TIMEOUT: Duration = Duration::from_mins(5);
 /// Limits of the log retained for a lagging replica. Beyond them, the replica gets a snapshot.
 const KEPT_BYTES_MAX: u64 = 4 << 30;
 const KEPT_DISK_DIVISOR: u64 = 10;

@@ -26,7 +26,7 @@ use crate::entries::convert::{self, AppendResponse};
 use crate::entries::raft::{LeaderId, LogId, Vote};
 
 const MOMENT: Duration = Duration::from_millis(1);
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn let_time_pass(time: Duration) {
     tokio::time::sleep(time).await;

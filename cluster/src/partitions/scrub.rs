@@ -150,7 +150,7 @@ mod tests {
         let start = Instant::now();
         let mut scrub = new_scrub(start);
         let mut reads = 0;
-        while scrub.next_at < start + Duration::from_secs(3 * 86_400) {
+        while scrub.next_at < start + Duration::from_hours(3 * 24) {
             scrub.remaining = vec![ScrubTarget::Table(1)];
             scrub.finish(result(), scrub.next_at);
             reads += 1;

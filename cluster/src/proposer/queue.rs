@@ -332,6 +332,8 @@ fn storage_full(BelowReserve { free_bytes, reserve_bytes }: BelowReserve) -> Pro
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::interface::disk_space::{DiskProbe, DiskSpace, StatvfsProbe};
 
@@ -439,11 +441,11 @@ mod tests {
         let queue = queue(|options| (options.queue_commands_max, options.queue_bytes_max) = (3, 100));
         submit(&queue, &seen, 60);
         submit(&queue, &seen, 41);
-        assert!(matches!(seen.lock().pop(), Some(ProposeError::Overloaded { queued_bytes: 60, .. })));
+        assert_matches!(seen.lock().pop(), Some(ProposeError::Overloaded { queued_bytes: 60, .. }));
         submit(&queue, &seen, 40);
         submit(&queue, &seen, 0);
         submit(&queue, &seen, 0);
-        assert!(matches!(seen.lock().pop(), Some(ProposeError::Overloaded { queued_commands: 3, .. })));
+        assert_matches!(seen.lock().pop(), Some(ProposeError::Overloaded { queued_commands: 3, .. }));
         let taken = queue.take().unwrap();
         assert_eq!(taken.commands.len(), 3);
         submit(&queue, &seen, 100);

@@ -408,6 +408,8 @@ impl SnapshotView for Copied<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::entries::record::SnapshotHeader;
 
@@ -476,7 +478,7 @@ mod tests {
                 credentials::save(&PeerCredentials::found(&identity).unwrap(), dir.path()).unwrap();
             }
             let refused = DataDir::lock(dir.path()).unwrap().open_identity().unwrap_err();
-            assert!(matches!(refused, ClusterStartError::RecoveryUnfinished { .. }), "{refused}");
+            assert_matches!(refused, ClusterStartError::RecoveryUnfinished { .. });
 
             let recovered = unsafe_new_cluster(dir.path(), FileOwner::of(dir.path()).unwrap()).unwrap();
             assert_eq!(recovered.cluster_id, plan.cluster_id);
@@ -519,11 +521,11 @@ mod tests {
     fn a_directory_without_a_cluster_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let error = unsafe_new_cluster(dir.path(), FileOwner::of(dir.path()).unwrap()).unwrap_err();
-        assert!(matches!(error, ClusterStartError::NothingToRecover { .. }), "{error}");
+        assert_matches!(error, ClusterStartError::NothingToRecover { .. });
         let data_dir = DataDir::lock(dir.path()).unwrap();
         data_dir.save_identity(&NodeIdentity::found()).unwrap();
         drop(data_dir);
         let error = unsafe_new_cluster(dir.path(), FileOwner::of(dir.path()).unwrap()).unwrap_err();
-        assert!(matches!(error, ClusterStartError::NothingToRecover { .. }), "never written to: {error}");
+        assert_matches!(error, ClusterStartError::NothingToRecover { .. }, "never written to");
     }
 }

@@ -4,12 +4,11 @@
 //! ID belongs to the directory, not to the node's name, so a node with an empty directory is a new node. A node that
 //! kept its ID but lost its vote could vote twice and elect two leaders.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use rand::Rng;
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -137,7 +136,7 @@ pub(crate) struct DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         // Closing the file is not enough: a forked child holds a copy of the descriptor until it calls `exec`.
-        let _closed_next = flock(&self.lock, FlockOperation::Unlock);
+        let _closed_next = self.lock.unlock();
     }
 }
 
@@ -152,10 +151,10 @@ impl DataDir {
             .write(true)
             .open(&lock_path)
             .map_err(io_error("open", &lock_path))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => Ok(DataDir { path: path.to_owned(), lock: file }),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(ClusterStartError::Locked { path: path.to_owned() }),
-            Err(errno) => Err(io_error("lock", &lock_path)(errno.into())),
+            Err(TryLockError::WouldBlock) => Err(ClusterStartError::Locked { path: path.to_owned() }),
+            Err(TryLockError::Error(error)) => Err(io_error("lock", &lock_path)(error)),
         }
     }
 
@@ -255,6 +254,8 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<NodeIdentity, ClusterStartError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -302,7 +303,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let _held = DataDir::lock(dir.path()).unwrap();
         let error = DataDir::lock(dir.path()).unwrap_err();
-        assert!(matches!(error, ClusterStartError::Locked { .. }), "{error}");
+        assert_matches!(error, ClusterStartError::Locked { .. });
     }
 
     #[test]
@@ -320,7 +321,7 @@ mod tests {
         let data_dir = DataDir::lock(dir.path()).unwrap();
         std::fs::create_dir(dir.path().join("log")).unwrap();
         let error = data_dir.open_identity().unwrap_err();
-        assert!(matches!(error, ClusterStartError::IdentityInvalid { .. }), "{error}");
+        assert_matches!(error, ClusterStartError::IdentityInvalid { .. });
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tests of startup, proposals, snapshots, restarts, and the detection of damaged files.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -161,7 +162,7 @@ async fn a_second_process_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = start(options(dir.path())).await;
     let error = refused(dir.path()).await;
-    assert!(matches!(error, ClusterStartError::Locked { .. }), "{error}");
+    assert_matches!(error, ClusterStartError::Locked { .. });
     node.shutdown().await;
     start(options(dir.path())).await.0.shutdown().await;
 }
@@ -180,7 +181,7 @@ async fn a_damaged_newest_snapshot_is_named() {
     std::fs::write(&newest, &bytes).unwrap();
 
     let error = refused(dir.path()).await;
-    assert!(matches!(&error, ClusterStartError::SnapshotInvalid { path, .. } if *path == newest), "{error}");
+    assert_matches!(&error, ClusterStartError::SnapshotInvalid { path, .. } if *path == newest);
     bytes[middle] ^= 0x10;
     std::fs::write(&newest, &bytes).unwrap();
     let (node, register) = start(options(dir.path())).await;
@@ -206,17 +207,17 @@ async fn lost_files_are_noticed() {
 
     std::fs::rename(data.join("snapshots"), data.join("elsewhere")).unwrap();
     let error = refused(dir.path()).await;
-    assert!(matches!(error, ClusterStartError::SnapshotMissing { .. }), "{error}");
+    assert_matches!(error, ClusterStartError::SnapshotMissing { .. });
     std::fs::remove_dir_all(data.join("snapshots")).unwrap();
     std::fs::rename(data.join("elsewhere"), data.join("snapshots")).unwrap();
 
     std::fs::rename(data.join("log"), data.join("elsewhere")).unwrap();
     let mark = std::fs::read(data.join("log.mark")).unwrap();
     let error = refused(dir.path()).await;
-    assert!(matches!(error, ClusterStartError::Log { .. }), "{error}");
+    assert_matches!(error, ClusterStartError::Log { .. });
     std::fs::remove_file(data.join("log.mark")).unwrap();
     let error = refused(dir.path()).await;
-    assert!(matches!(error, ClusterStartError::LogMissing { .. }), "{error}");
+    assert_matches!(error, ClusterStartError::LogMissing { .. });
     assert!(!data.join("log").exists(), "a refused start creates no log");
     std::fs::rename(data.join("elsewhere"), data.join("log")).unwrap();
     std::fs::write(data.join("log.mark"), mark).unwrap();

@@ -9,6 +9,8 @@ mod register;
 #[path = "../../../tests/harness/src/skip.rs"]
 mod skip;
 
+use std::assert_matches;
+
 use rookery_cluster::{NodeState, ProposeError};
 
 use crate::register::{command, options, start, until};
@@ -95,7 +97,7 @@ async fn a_small_disk_is_never_filled_when_a_reserve_is_kept() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(error, ProposeError::StorageFull { .. }), "{error}");
+    assert_matches!(error, ProposeError::StorageFull { .. });
     until(&node, |status| status.state == NodeState::StorageFull).await;
     assert_eq!(register.len() as u64, acknowledged);
     node.shutdown().await;

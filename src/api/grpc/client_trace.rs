@@ -20,7 +20,7 @@ use crate::api::error::ApiError;
 use crate::api::operators::ask_all;
 use crate::api::waiting::WaitKind;
 
-const DEFAULT_DURATION: Duration = Duration::from_secs(300);
+const DEFAULT_DURATION: Duration = Duration::from_mins(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of events in a response, which keeps it below gRPC's default limit. The rest are counted.
 const EVENTS_MAX: usize = 750;

@@ -91,7 +91,7 @@ impl Template {
             Some(colon) => path.split_at(last + colon),
             None => (path, ""),
         };
-        let segment = |text: &str| match text.strip_prefix('{').and_then(|text| text.strip_suffix('}')) {
+        let segment = |text: &str| match text.strip_circumfix('{', '}') {
             None if text.contains(['{', '}', '*']) => Err(format!("unsupported path segment {text}")),
             None => Ok(Segment::Literal(text.to_owned())),
             Some(name) => match method.input().get_field_by_name(name) {
@@ -106,7 +106,7 @@ impl Template {
     /// Matches a path and returns its parameters. Matching precedes percent-decoding, so an encoded slash or colon is
     /// part of a value. Empty values are left for the method to validate.
     fn captured(&self, path: &str) -> Option<Captured> {
-        let path = path.strip_prefix('/')?.strip_suffix(self.suffix.as_str())?;
+        let path = path.strip_circumfix('/', self.suffix.as_str())?;
         let mut captured = Captured::new();
         let mut segments = path.split('/');
         for expected in &self.segments {

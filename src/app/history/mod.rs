@@ -48,7 +48,7 @@ const SAMPLE_INTERVAL_MS: u64 = 5000;
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// A crash loses at most this much history.
-const SAVE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Records the history of this node.
 pub struct HistoryRecorder {

@@ -52,8 +52,7 @@ impl ProcessUsage {
 /// The resident memory of the process; 0 if unavailable.
 pub fn memory_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB")?.trim().parse().ok());
+    let kib = status.lines().find_map(|line| line.strip_circumfix("VmRSS:", "kB")?.trim().parse().ok());
     kib.map_or(0, |kib: u64| kib * 1024)
 }
 

@@ -437,7 +437,7 @@ mod tests {
         assert_eq!(leaf(&watch), first, "a clock that is not set says nothing about a certificate");
         // The disk holds certificates that were issued while the clock was years ahead.
         let pki = directory.path().join("pki");
-        let ahead = now + Duration::from_secs(4 * 365 * 24 * 3600);
+        let ahead = now + Duration::from_hours(4 * 365 * 24);
         fs::remove_file(pki.join("server.pem")).unwrap();
         pki::open_or_create(&pki, &ServerNames::new(&[]), ahead).unwrap();
         poll(&mut watch);

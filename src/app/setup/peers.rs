@@ -131,6 +131,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<Vec<u8>>, NodeStartError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
@@ -177,6 +178,6 @@ mod tests {
         config.listen.peer = Some(address);
         assert!(bind(&config).is_ok_and(|listener| listener.is_none()));
         config.listen.peer_is_given = true;
-        assert!(matches!(bind(&config), Err(NodeStartError::Bind { name: "peer", .. })));
+        assert_matches!(bind(&config), Err(NodeStartError::Bind { name: "peer", .. }));
     }
 }

@@ -61,7 +61,7 @@ fn print_reply(reply: &[u8]) -> Result<(), CliError> {
         return write_bytes(reply).map(drop);
     }
     let text = String::from_utf8_lossy(reply);
-    write(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))
+    write(&format!("{}\n", text.trim_suffix('\n')))
 }
 
 fn problem_of(call: &pb::Command) -> Option<String> {

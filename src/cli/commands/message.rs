@@ -117,7 +117,7 @@ impl CommandContext {
             let mut lines = lines_of_stdin();
             while let Some(line) = lines.recv().await {
                 let line = line.map_err(|error| CliError::Stream { stream: "standard input", error })?;
-                say(self.publish_message(&id, arguments, line.strip_suffix(b"\r").unwrap_or(&line)).await?);
+                say(self.publish_message(&id, arguments, line.trim_suffix(b"\r")).await?);
             }
             return Ok(());
         }

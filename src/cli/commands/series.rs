@@ -144,7 +144,7 @@ pub fn remove_oldest(
 
 /// Whether the name is one that [`next_file`] gives.
 fn is_one(name: &str) -> bool {
-    let time = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(SUFFIX));
+    let time = name.strip_circumfix(PREFIX, SUFFIX);
     let fits = |(place, char): (usize, char)| match place {
         8 => char == 'T',
         15 => char == 'Z',

@@ -264,7 +264,7 @@ fn note_refusals(
             message += &format!(" ({})", fleet.errors.show(other.location));
         }
         // Strip the field name from the server's message, so that it is not printed twice.
-        let rule = message.strip_prefix(&format!("{field}: ")).unwrap_or(&message).to_owned();
+        let rule = message.trim_prefix(&format!("{field}: ")).to_owned();
         let path = Path::Key(&Path::Root, &field);
         let path = if field.is_empty() { &Path::Root } else { &path };
         fleet.errors.add(object.location_of(&field), path, rule);

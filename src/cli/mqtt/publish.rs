@@ -130,7 +130,7 @@ impl<'a> MqttPublisher<'a> {
                     let Some(line) = line else { return Ok(()) };
                     let line =
                         line.map_err(|error| CliError::Stream { stream: "standard input", error })?;
-                    self.publish(line.strip_suffix(b"\r").unwrap_or(&line)).await?;
+                    self.publish(line.trim_suffix(b"\r")).await?;
                 }
                 received = self.session.receive(|packet| Received::from(packet)) => { self.note(received?); }
                 _ = tick.tick() => self.ping().await?,

@@ -30,7 +30,7 @@ impl ListParts {
             Format::Yaml => render(self.format, &Value::List(rows)),
             Format::Json | Format::JsonRest => {
                 let array = render(self.format, &Value::List(rows));
-                let array = if is_last { &array } else { array.strip_suffix("\n]\n").unwrap_or(&array) };
+                let array = if is_last { &array } else { array.trim_suffix("\n]\n") };
                 if is_first { array.to_owned() } else { array.replacen('[', ",", 1) }
             }
         }

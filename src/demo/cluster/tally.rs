@@ -101,6 +101,8 @@ impl fmt::Display for MessageCount {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn receive(tally: &mut MessageTally, readings: &[(usize, u32)]) {
@@ -115,7 +117,7 @@ mod tests {
         receive(&mut tally, &[(1, 0), (1, 0), (1, 2), (2, 0), (0, 0), (99, 1)]);
         let count = tally.count(tally.acknowledged());
         assert_eq!(count.to_string(), "2 acknowledged, 1 received, 1 lost; longest pause 2.5 s");
-        assert!(matches!(count.verdict(), Err(DemoError::Lost(1))));
+        assert_matches!(count.verdict(), Err(DemoError::Lost(1)));
         receive(&mut tally, &[(1, 1)]);
         assert!(tally.count(tally.acknowledged()).verdict().is_ok());
     }

@@ -134,6 +134,8 @@ fn is_forbidden(character: char) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -199,7 +201,7 @@ mod tests {
             "",
         ] {
             let error = resolve_target(target, &own).unwrap_err();
-            assert!(matches!(error, AliasError::ForeignTarget { .. }), "{target}: {error}");
+            assert_matches!(error, AliasError::ForeignTarget { .. }, "{target}");
         }
     }
 
@@ -207,11 +209,11 @@ mod tests {
     fn targets_with_an_invalid_kind_or_wildcards_are_rejected() {
         let own = DeviceId::new("d1");
         for target in ["$devices/d1/telemetry", "$devices/d1/eventsX", "$devices/d1//events"] {
-            assert!(matches!(resolve_target(target, &own), Err(AliasError::BadKind { .. })), "{target}");
+            assert_matches!(resolve_target(target, &own), Err(AliasError::BadKind { .. }), "{target}");
         }
         for target in ["$devices/d1/+", "$devices/d1/events/#", "$devices/d1/#"] {
             let error = resolve_target(target, &own).unwrap_err();
-            assert!(matches!(error, AliasError::BadTargetCharacter { .. }), "{target}");
+            assert_matches!(error, AliasError::BadTargetCharacter { .. }, "{target}");
         }
         let long = format!("$devices/d1/events/{}", "x".repeat(1025));
         assert_eq!(resolve_target(&long, &own), Err(AliasError::TargetTooLong));

@@ -1,5 +1,7 @@
 //! Tests which subscribers receive a message, and under which topic name, without sessions or storage.
 
+use std::assert_matches;
+
 use super::address::{CanonicalTopic, TopicClass};
 use super::fixture::{Fixture, principal};
 use super::id::DeviceId;
@@ -322,5 +324,5 @@ fn the_covering_alias_is_the_greatest_key_not_above_the_topic() {
     assert_eq!(covering("my/alias/z"), Some("my/alias/"));
     assert_eq!(covering("my/aliasz"), None);
     let topic = resolve::publish(&principal("d9"), "a0/q", &names).unwrap();
-    assert!(matches!(topic.class(), TopicClass::Device { .. }));
+    assert_matches!(topic.class(), TopicClass::Device { .. });
 }

@@ -53,7 +53,7 @@ fn error_of<T: DeserializeOwned>(text: &str) -> Error {
 
 /// The values between two brackets, if the `separators` alternate between them.
 fn parts<'a>(text: &'a str, [open, close]: [char; 2], separators: &[char]) -> Option<Vec<&'a str>> {
-    let mut rest = text.trim_ascii().strip_prefix(open)?.strip_suffix(close)?.trim_ascii();
+    let mut rest = text.trim_ascii().strip_circumfix(open, close)?.trim_ascii();
     let mut parts = Vec::new();
     while !rest.is_empty() {
         if let Some(previous) = parts.len().checked_sub(1) {

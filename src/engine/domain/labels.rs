@@ -191,6 +191,8 @@ fn is_key_text(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -206,10 +208,10 @@ mod tests {
         let labels = Labels::parse([("empty-label", ""), ("b_1", "x-1")]).expect("valid");
         assert_eq!(labels.iter().collect::<Vec<_>>(), [("b_1", "x-1"), ("empty-label", "")]);
         for key in ["", "1a", "A", "_a", &"a".repeat(64)] {
-            assert!(matches!(Labels::parse([(key, "v")]), Err(LabelError::BadKey { .. })), "{key}");
+            assert_matches!(Labels::parse([(key, "v")]), Err(LabelError::BadKey { .. }), "{key}");
         }
         for value in ["a/b", "a b", "+", &"a".repeat(64)] {
-            assert!(matches!(Labels::parse([("k", value)]), Err(LabelError::BadValue { .. })), "{value}");
+            assert_matches!(Labels::parse([("k", value)]), Err(LabelError::BadValue { .. }), "{value}");
         }
     }
 

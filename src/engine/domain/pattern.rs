@@ -178,7 +178,7 @@ pub fn is_listed(entry: &str) -> bool {
 /// An entry without the prefix [`LISTED`], which is the most that the entry can grant.
 #[inline]
 pub(super) fn without_listed(entry: &str) -> &str {
-    entry.strip_prefix(LISTED).unwrap_or(entry)
+    entry.trim_prefix(LISTED)
 }
 
 /// Whether a topic, filter or pattern is about built-in topics.
@@ -221,7 +221,7 @@ pub(super) fn names_config(text: &str) -> bool {
 
 /// The key and the value of a level of the form `[KEY=VALUE]`.
 pub(super) fn parse_condition(level: &str) -> Option<(&str, &str)> {
-    level.strip_prefix('[')?.strip_suffix(']')?.split_once('=')
+    level.strip_circumfix('[', ']')?.split_once('=')
 }
 
 /// Separates a pattern's label condition, if it has one. The returned pattern has `+` in its place.

@@ -69,6 +69,8 @@ pub fn shell_word(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -92,7 +94,7 @@ mod tests {
     fn text_in_any_language_is_unchanged() {
         for text in ["Test_Device_Client", "день", "温度 21.5 °C", "a\\n", "שלום", "😀", "и\u{306}"]
         {
-            assert!(matches!(one_line(text), Cow::Borrowed(_)), "{text}");
+            assert_matches!(one_line(text), Cow::Borrowed(_), "{text}");
         }
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::{Interest, SubscribeRefusal, TopicOptions, filter, publish};
 use crate::domain::fixture::{Fixture, principal};
 use crate::domain::interest::Rename;
@@ -408,7 +410,7 @@ fn system_and_shared_filters_are_refused_for_all() {
 fn long_filters_are_refused() {
     for as_whom in ["r", "d1", "b"] {
         let deep = subscribe(as_whom, &"/+".repeat(30_000));
-        assert!(matches!(deep, Err(SubscribeRefusal::Malformed(_))));
+        assert_matches!(deep, Err(SubscribeRefusal::Malformed(_)));
     }
     let filter = |head: &str, characters| format!("{head}{}", "ж".repeat(characters));
     assert!(subscribe("r", &filter("$devices/d1/events/", 1024)).is_ok());
@@ -420,6 +422,6 @@ fn long_filters_are_refused() {
         ("b", filter("+/", 1023)),
     ] {
         let refusal = subscribe(as_whom, &filter);
-        assert!(matches!(refusal, Err(SubscribeRefusal::TooLong { .. })), "{as_whom}: {refusal:?}");
+        assert_matches!(refusal, Err(SubscribeRefusal::TooLong { .. }), "{as_whom}");
     }
 }

@@ -395,7 +395,7 @@ fn check_entry(entry: &str, rule: &Rule, action: Action, settings: TopicSettings
 }
 
 fn is_valid_condition((key, value): (&str, &str)) -> bool {
-    let placeholder = value.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+    let placeholder = value.strip_circumfix('{', '}');
     let is_placeholder = placeholder.is_some_and(|key| is_key(key) && !key.contains('}'));
     !value.is_empty() && Labels::parse([(key, if is_placeholder { "" } else { value })]).is_ok()
 }

@@ -1,5 +1,7 @@
 //! Validation of topic rules.
 
+use std::assert_matches;
+
 use super::*;
 
 fn publish(pattern: &str) -> Rule {
@@ -115,7 +117,7 @@ fn built_in_patterns_need_an_application_and_the_direction_of_the_backend() {
         let found = error_of("user", Action::Subscribe, &[&format!("$devices/{level}/state")]);
         assert_eq!(found, Some(RuleError::BadCondition { found: level.to_owned() }));
     }
-    assert!(matches!(read("$registries/[o=a]/state"), Some(RuleError::BadCondition { .. })));
+    assert_matches!(read("$registries/[o=a]/state"), Some(RuleError::BadCondition { .. }));
     assert_eq!(read("$devices/+/commands"), Some(RuleError::NothingReadable));
     assert_eq!(read("$me/device/state"), Some(RuleError::UnknownFamily));
     assert_eq!(read("$devices/{client_id}/state"), Some(RuleError::MisplacedClientId));
@@ -124,11 +126,8 @@ fn built_in_patterns_need_an_application_and_the_direction_of_the_backend() {
         error_of("service", Action::Publish, &["$devices/+/events"]),
         Some(RuleError::NothingWritable)
     );
-    assert!(matches!(
-        error_of("device", Action::Subscribe, &["$devices/#"]),
-        Some(RuleError::BuiltIn { .. })
-    ));
-    assert!(matches!(error_of("users", Action::Subscribe, &["a"]), Some(RuleError::UnknownType { .. })));
+    assert_matches!(error_of("device", Action::Subscribe, &["$devices/#"]), Some(RuleError::BuiltIn { .. }));
+    assert_matches!(error_of("users", Action::Subscribe, &["a"]), Some(RuleError::UnknownType { .. }));
 }
 
 #[test]

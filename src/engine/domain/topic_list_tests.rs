@@ -1,5 +1,7 @@
 //! Reading topic lists, and what `{listed}` grants with them.
 
+use std::assert_matches;
+
 use proptest::prelude::{Strategy, prop_assert_eq, proptest};
 use proptest::{collection, sample};
 use serde_json::json;
@@ -86,8 +88,8 @@ fn the_marker_belongs_only_before_a_pattern_for_custom_topics() {
     {
         assert_eq!(error(entry), Some(RuleError::MisplacedListed), "{entry}");
     }
-    assert!(matches!(error("{listed}"), Some(RuleError::NoFilter(_))));
-    assert!(matches!(error("{listed}registries/#"), Some(RuleError::NeedsStrictTopics { .. })));
+    assert_matches!(error("{listed}"), Some(RuleError::NoFilter(_)));
+    assert_matches!(error("{listed}registries/#"), Some(RuleError::NeedsStrictTopics { .. }));
     let listed = rule(&["{listed}realm/#"]);
     assert_eq!(entry_warnings("{except}realm/admin", &listed.subscribe, Action::Subscribe), [""; 0]);
     assert_eq!(entry_warnings("{except}other/admin", &listed.subscribe, Action::Subscribe).len(), 1);

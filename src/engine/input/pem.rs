@@ -195,6 +195,7 @@ pub(super) fn element(der: &[u8]) -> Option<(Tag, &[u8], &[u8])> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::LazyLock;
 
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
@@ -224,7 +225,7 @@ mod tests {
         ];
         for text in texts {
             let read = certificates(&text).unwrap();
-            assert!(matches!(read.text, Cow::Borrowed(same) if same == text), "{text}");
+            assert_matches!(read.text, Cow::Borrowed(same) if same == text, "{text}");
             assert_eq!(read.ders[0], der);
         }
         assert_eq!(encode(CERTIFICATE, &der), first.replace("\r\n", "\n"));
@@ -261,7 +262,7 @@ mod tests {
                 assert!(lines.lines().all(|line| !kept.contains(line)), "{text}\nbecame\n{}", read.text);
                 assert!(read.text.starts_with(first.trim_end()), "{}", read.text);
                 let again = certificates(&read.text).unwrap();
-                assert!(matches!(again.text, Cow::Borrowed(_)), "what is left are certificates alone");
+                assert_matches!(again.text, Cow::Borrowed(_), "what is left are certificates alone");
             }
         }
         let before = format!("subject=CN = pump\n{key}{first}# a comment\n{second}");

@@ -21,6 +21,7 @@ pub struct ReceiveBuffer {
 }
 
 /// One complete packet from a server, not yet decoded.
+#[derive(Debug)]
 pub struct ServerFrame {
     header: FixedHeader,
     body: Bytes,
@@ -88,6 +89,8 @@ impl ServerFrame {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::mqtt::reason::Reason;
 
@@ -99,10 +102,10 @@ mod tests {
         buffer.for_reading().extend_from_slice(&[1, 0x30, 100]);
         let connack = buffer.take().unwrap().unwrap();
         let decoded = connack.decode(Version::V5);
-        assert!(matches!(
+        assert_matches!(
             decoded,
             Ok(ServerPacket::Connack { reason: Reason::UnsupportedProtocolVersion, .. })
-        ));
-        assert!(matches!(buffer.take(), Err(Violation::PacketTooLarge { .. })));
+        );
+        assert_matches!(buffer.take(), Err(Violation::PacketTooLarge { .. }));
     }
 }

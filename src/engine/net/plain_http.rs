@@ -88,6 +88,8 @@ fn response(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::net::TcpListener;
 
     use super::*;
@@ -101,7 +103,7 @@ mod tests {
         client.write_all(b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n\x16\x03\x01").await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
         let outcome = reject(&mut stream, local, Duration::from_secs(60)).await;
-        assert!(matches!(outcome, Err(HandshakeError::NotTls)), "{outcome:?}");
+        assert_matches!(outcome, Err(HandshakeError::NotTls));
     }
 
     #[test]

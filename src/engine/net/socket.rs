@@ -27,10 +27,10 @@ const FIXED_RECEIVE_BYTES_MIN: u32 = 1 << 20;
 const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An upper bound that the kernel accepts, and that exceeds every keep-alive timeout.
-const USER_TIMEOUT_MAX: Duration = Duration::from_secs(2 * 24 * 60 * 60);
+const USER_TIMEOUT_MAX: Duration = Duration::from_hours(2 * 24);
 
 /// The time between unanswered probes of a client that may be asleep.
-const SLEEPING_PROBE_INTERVAL: Duration = Duration::from_secs(300);
+const SLEEPING_PROBE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Lets the keep-alive timer fire before the TCP user timeout, so that the connection log has the right reason.
 const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl Default for SocketSettings {
     fn default() -> Self {
         Self {
             user_timeout: USER_TIMEOUT,
-            keep_alive_idle: Duration::from_secs(300),
+            keep_alive_idle: Duration::from_mins(5),
             keep_alive_interval: Duration::from_secs(30),
             keep_alive_probes: 4,
         }

@@ -104,10 +104,8 @@ impl Metrics {
 /// Converts OpenMetrics text to the older Prometheus format, in which a counter's HELP and TYPE lines include `_total`
 /// and there is no `# EOF`.
 pub fn in_prometheus_text(open_metrics: &str) -> String {
-    let counters: HashSet<&str> = open_metrics
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
-        .collect();
+    let counters: HashSet<&str> =
+        open_metrics.lines().filter_map(|line| line.strip_circumfix("# TYPE ", " counter")).collect();
     let mut text = String::with_capacity(open_metrics.len());
     for line in open_metrics.lines().filter(|line| *line != "# EOF") {
         let comment = line.strip_prefix("# ").and_then(|rest| rest.split_once(' '));

@@ -40,7 +40,7 @@ impl Default for ThrottleSettings {
             free_address_failures: 50,
             delay_min: Duration::from_millis(500),
             delay_max: Duration::from_secs(30),
-            memory: Duration::from_secs(15 * 60),
+            memory: Duration::from_mins(15),
             entries_max: 100_000,
         }
     }
@@ -244,7 +244,7 @@ mod tests {
         }
         throttle.succeeded("are1", ADDRESS);
         assert_eq!(throttle.failed("are1", ADDRESS, now), Duration::ZERO);
-        let later = now + Duration::from_secs(16 * 60);
+        let later = now + Duration::from_mins(16);
         assert_eq!(throttle.requester(ADDRESS, later), Requester::Good);
         assert_eq!(throttle.failed("are1", ADDRESS, later), Duration::ZERO);
     }

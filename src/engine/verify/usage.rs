@@ -70,7 +70,7 @@ fn check_extension(extension: &X509Extension<'_>) -> Result<(), UsageFault> {
         let is_known = KNOWN_EXTENSIONS.contains(oid) || KNOWN_PKIX_EXTENSIONS.contains(&oid.as_bytes());
         (Some(!critical || is_known), UsageFault::UnknownCriticalExtension)
     };
-    is_allowed.ok_or(UsageFault::Malformed)?.then_some(()).ok_or(fault)
+    is_allowed.ok_or(UsageFault::Malformed)?.ok_or(fault)
 }
 
 /// The first eight bits of a BIT STRING. Like OpenSSL, ignores padding bits that are set, which DER forbids.

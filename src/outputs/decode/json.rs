@@ -28,7 +28,7 @@ pub(super) fn decode(payload: &[u8], budget: &Budget) -> Result<Datum, Undecodab
 }
 
 pub(super) fn decode_leniently(payload: &[u8], budget: &Budget) -> Result<Datum, Undecodable> {
-    let mut payload = payload.strip_prefix(BYTE_ORDER_MARK).unwrap_or(payload);
+    let mut payload = payload.trim_prefix(BYTE_ORDER_MARK);
     while let Some(shorter) = payload.trim_ascii_end().strip_suffix(b"\0") {
         payload = shorter;
     }
@@ -52,7 +52,7 @@ fn with_nulls(text: &str) -> String {
     let mut copied = 0;
     for range in BareWords::new(text) {
         let word = &text[range.clone()];
-        let unsigned = word.strip_prefix(['-', '+']).unwrap_or(word);
+        let unsigned = word.trim_prefix(['-', '+']);
         if NOT_FINITE.iter().any(|known| known.eq_ignore_ascii_case(unsigned)) {
             repaired.push_str(&text[copied..range.start]);
             repaired.push_str("null");

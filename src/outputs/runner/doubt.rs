@@ -30,7 +30,7 @@ pub(super) const PROBING_MAX: Duration = Duration::from_secs(1);
 /// followed by a pause of this many times its duration, within the limits below.
 const PROBE_PAUSE_FACTOR: u32 = 500;
 const PROBE_PAUSE_MIN: Duration = Duration::from_secs(10);
-const PROBE_PAUSE_MAX: Duration = Duration::from_secs(600);
+const PROBE_PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// Consecutive failures of the same records. The output is `retrying` until this is dropped.
 pub(super) struct SendRetries {

@@ -26,7 +26,7 @@ const SILENCE_FORMAT: u64 = 7;
 /// Three periods of a sleeper, and not above the grace period, which would otherwise grow with it.
 const THRESHOLD: &str = "90s";
 /// The minimum grace period after a fault, with normal and with tiny thresholds.
-const GRACE: Duration = Duration::from_secs(600);
+const GRACE: Duration = Duration::from_mins(10);
 const TINY_GRACE: Duration = Duration::from_secs(90);
 /// Faults postpone `silent` by at most this many grace periods.
 const GRACES_MAX: u32 = 3;

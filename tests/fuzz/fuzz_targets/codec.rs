@@ -4,6 +4,7 @@
 
 #![cfg_attr(not(test), no_main)]
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -305,7 +306,7 @@ fn delivered(version: Version, publish: &PublishRef<'_>, queued_ms: u64) -> Vec<
     let mut bytes = vec![0_u8; buffer.pending_bytes()];
     let (mut server, mut client) = tokio::io::duplex(bytes.len());
     let mut task = Context::from_waker(Waker::noop());
-    assert!(matches!(buffer.write(&mut server, &mut pool, &mut task, &mut 0), Poll::Ready(Ok(()))));
+    assert_matches!(buffer.write(&mut server, &mut pool, &mut task, &mut 0), Poll::Ready(Ok(())));
     assert!(Pin::new(&mut client).poll_read(&mut task, &mut ReadBuf::new(&mut bytes)).is_ready());
     bytes
 }

@@ -156,7 +156,7 @@ fn limits() -> OutboxLimits {
 
 fn connection_settings() -> ConnectionSettings {
     ConnectionSettings {
-        connect_timeout: Duration::from_secs(600),
+        connect_timeout: Duration::from_mins(10),
         connect_bytes_max: 4096,
         properties_bytes_max: 8192,
         payload_bytes_max: 4096,

@@ -1,5 +1,7 @@
 //! QoS 2 with persistent sessions: exchanges go on in the next connection, and no message comes twice.
 
+use std::assert_matches;
+
 use rookery_harness::{
     client::Client,
     exchanges::{Exchanges, SENT},
@@ -249,10 +251,7 @@ fn a_message_that_was_sent_and_is_dropped_is_closed_with_pubrel() {
             // The PUBREL waits for the disk, and the next message need not.
             packets.sort_by_key(|packet| matches!(packet, Some(Packet::Publish(_))));
             assert_eq!(packets[0], Some(Packet::PubRel(sent.packet_identifier)), "{loss:?}");
-            assert!(
-                matches!(&packets[1], Some(Packet::Publish(it)) if it.text() == "last"),
-                "{loss:?}: {packets:?}"
-            );
+            assert_matches!(&packets[1], Some(Packet::Publish(it)) if it.text() == "last", "{loss:?}: {packets:?}");
             answer(&mut client, PUBCOMP, &sent).await;
             client.expect_nothing().await;
         }

@@ -1,5 +1,6 @@
 //! Tests members whose actual addresses differ from the membership or DNS.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
@@ -73,7 +74,7 @@ async fn a_copy_starts_at_a_new_address_only_after_the_original_has_stopped() {
             duplicate
         }
     };
-    assert!(matches!(duplicate, DuplicateNode::Cloned { .. }), "{duplicate}");
+    assert_matches!(duplicate, DuplicateNode::Cloned { .. });
     original.propose().await;
 
     original.node.die().await;

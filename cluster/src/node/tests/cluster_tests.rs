@@ -1,6 +1,8 @@
 //! Replication between nodes: elections, forwarding, snapshots, restarts. Commands are acknowledged once and applied
 //! once.
 
+use std::assert_matches;
+
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -250,7 +252,7 @@ async fn nodes_ask_each_other() {
     assert_eq!(node.ask(9, Bytes::new()).await, Err(AskError::UnknownNode { node_id: 9 }));
     machines.kill(3).await;
     let error = machines.node(2).ask(3, Bytes::new()).await.unwrap_err();
-    assert!(matches!(error, AskError::Unreachable { .. } | AskError::TimedOut { .. }), "{error}");
+    assert_matches!(error, AskError::Unreachable { .. } | AskError::TimedOut { .. });
     machines.shutdown().await;
 }
 
@@ -293,7 +295,7 @@ async fn a_node_that_ran_alone_gets_peers_later() {
     node.shutdown().await;
     std::fs::remove_dir_all(dir.path().join("data/peer")).unwrap();
     let error = start(options(Some(peers("127.0.0.1:0")))).await.err().unwrap();
-    assert!(matches!(error, ClusterStartError::CredentialsInvalid { .. }), "{error}");
+    assert_matches!(error, ClusterStartError::CredentialsInvalid { .. });
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -354,7 +354,7 @@ async fn a_node_that_makes_no_progress_is_evicted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_clean_shutdown_ends_the_epoch_immediately() {
     // Far longer than the test could wait.
-    let mut cluster = Cluster::three(Duration::from_secs(3600)).await;
+    let mut cluster = Cluster::three(Duration::from_hours(1)).await;
     let epochs = cluster.all_serve().await;
     let leaving = cluster.leader().await % 3 + 1;
     let other = (1..=3).find(|node_id| *node_id != leaving).unwrap();
@@ -369,7 +369,7 @@ async fn a_clean_shutdown_ends_the_epoch_immediately() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_restart_ends_the_previous_epoch_immediately() {
     // Far longer than the test could wait.
-    let lease = Duration::from_secs(3600);
+    let lease = Duration::from_hours(1);
     let mut cluster = Cluster::three(lease).await;
     let epochs = cluster.all_serve().await;
     let killed = cluster.leader().await % 3 + 1;

@@ -1,5 +1,6 @@
 //! Tests bootstrapping, joining and membership changes with several nodes in one process.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -219,7 +220,7 @@ async fn three_nodes_form_one_cluster_and_a_fourth_learns() {
     until("it knows", || why() == REMOVED).await;
     assert!(!again.node.shared.machine.nodes().is_removed(4), "its own log does not say so");
     let error = again.node.propose(Bytes::from_static(b"lost")).await.unwrap_err();
-    assert!(matches!(error, ProposeError::Unavailable { .. }), "{error}");
+    assert_matches!(error, ProposeError::Unavailable { .. });
     assert!(peers.iter().all(|peer| peer.count() == 4));
     again.end().await;
     for peer in peers {

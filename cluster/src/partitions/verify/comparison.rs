@@ -14,7 +14,7 @@ use crate::partitions::peers::PartitionPeers;
 /// How long to wait for a reachable voter to apply the marked entry.
 const START_WAIT: Duration = Duration::from_secs(10);
 /// How long to wait for another voter's digest after this replica has finished.
-const FINISH_WAIT: Duration = Duration::from_secs(3600);
+const FINISH_WAIT: Duration = Duration::from_hours(1);
 /// A replica publishes its digest for this long before it deletes itself, so that the others can report the difference.
 pub(super) const REBUILD_DELAY: Duration = Duration::from_secs(1);
 

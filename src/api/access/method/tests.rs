@@ -1,5 +1,6 @@
 //! Checks, for every API method, which per-folder roles may call it.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use prost_reflect::{DynamicMessage, Value};
@@ -211,12 +212,12 @@ fn a_folder_role_requires_all_resources_to_be_in_the_folder() {
     let editor = token(None, &[("own", Role::Editor)]);
     let export = &METHODS["/rookery.fleet.v1.FleetService/Export"];
     let everything = DynamicMessage::new(export.request.clone().expect("the method has a descriptor"));
-    assert!(matches!(outcome(&editor, export, &everything), Err(AccessRefusal::Denied(_))));
+    assert_matches!(outcome(&editor, export, &everything), Err(AccessRefusal::Denied(_)));
     assert_eq!(outcome(&editor, export, &request(export, 1)), Ok(()));
 
     let routes = &METHODS["/rookery.admin.v1.SpaceService/GetRoutes"];
     let nothing = DynamicMessage::new(routes.request.clone().expect("the method has a descriptor"));
-    assert!(matches!(outcome(&editor, routes, &nothing), Err(AccessRefusal::Denied(_))));
+    assert_matches!(outcome(&editor, routes, &nothing), Err(AccessRefusal::Denied(_)));
 
     let sessions = &METHODS["/rookery.admin.v1.SessionService/List"];
     let nothing = DynamicMessage::new(sessions.request.clone().expect("the method has a descriptor"));

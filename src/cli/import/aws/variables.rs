@@ -75,8 +75,7 @@ impl<'a> PolicyContext<'a> {
     }
 
     fn value(&self, variable: &str) -> VariableValue<'a> {
-        let attribute =
-            variable.strip_prefix("iot:Connection.Thing.Attributes[").and_then(|it| it.strip_suffix(']'));
+        let attribute = variable.strip_circumfix("iot:Connection.Thing.Attributes[", ']');
         let of_thing = match (variable, attribute) {
             (_, Some(key)) => self.thing.attributes.get(key).map(String::as_str),
             ("iot:Connection.Thing.ThingName", _) => Some(self.name),

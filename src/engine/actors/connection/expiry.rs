@@ -12,8 +12,8 @@ use crate::clock;
 /// Timers do not follow corrections of the cluster time, so the remaining time is recomputed at this interval.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// While the expiry is further away than [`DISTANT`], the interval is longer, so that a large fleet rarely wakes.
-const DISTANT_RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
-const DISTANT: Duration = Duration::from_secs(86_400);
+const DISTANT_RECHECK_INTERVAL: Duration = Duration::from_hours(1);
+const DISTANT: Duration = Duration::from_hours(24);
 
 impl ConnectionActor {
     /// Does nothing unless the session has an expiry.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::mqtt::packet::publish::PublishRef;
 
 /// A refusal is remembered for at least this long, which exceeds the reconnect backoff of common libraries.
-const PERIOD: Duration = Duration::from_secs(300);
+const PERIOD: Duration = Duration::from_mins(5);
 
 /// Refusals per period. At the limit the period ends early, which can cost a client one more disconnect.
 const REFUSALS_MAX: usize = 100_000;

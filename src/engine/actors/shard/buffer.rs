@@ -370,13 +370,15 @@ impl OutputBuffer {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn drain(buffer: &mut OutputBuffer, pool: &mut BufferPool) -> Vec<u8> {
         let mut sink = std::io::Cursor::new(Vec::new());
         let mut written = 0;
         let mut task = Context::from_waker(std::task::Waker::noop());
-        assert!(matches!(buffer.write(&mut sink, pool, &mut task, &mut written), Poll::Ready(Ok(()))));
+        assert_matches!(buffer.write(&mut sink, pool, &mut task, &mut written), Poll::Ready(Ok(())));
         assert_eq!(written, sink.get_ref().len());
         sink.into_inner()
     }

@@ -168,6 +168,8 @@ impl<K: Copy + Ord> SubscriberSet<K> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::mqtt::qos::QoS;
 
@@ -190,7 +192,7 @@ mod tests {
             assert!(set.insert(subscriber(key), QoS::AtMostOnce.into()));
             assert!(!set.insert(subscriber(key), QoS::AtLeastOnce.into()), "same subscriber again");
         }
-        assert!(matches!(&set, SubscriberSet::Many(chunks) if chunks.later.len() > 3));
+        assert_matches!(&set, SubscriberSet::Many(chunks) if chunks.later.len() > 3);
         set.for_each(|_, granted| assert_eq!(granted, QoS::AtLeastOnce.into()));
         for key in scattered(11) {
             assert_eq!(keys(&set), model);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::domain::placement::{Placement, node_of};
 
 /// Other files reduce the lasting room once they are this old.
-const TEMPORARY_FOR: Duration = Duration::from_secs(600);
+const TEMPORARY_FOR: Duration = Duration::from_mins(10);
 /// The free space and the size of the queues are read at different moments, so a drop of their difference counts only
 /// if this many consecutive measurements show it.
 const AGREEING_MEASUREMENTS: usize = 4;

@@ -240,7 +240,7 @@ fn float(text: &str) -> Option<u32> {
 
 /// Normalizes a number to its sign (`true` if negative), significant digits and decimal exponent.
 fn decimal(text: &str) -> Option<(bool, String, i64)> {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let unsigned = text.trim_prefix('-');
     if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
     }

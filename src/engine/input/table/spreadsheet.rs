@@ -82,7 +82,7 @@ pub(super) fn without_exponent(cell: &str) -> Option<String> {
 
 /// Unwraps `="0012"`, which exports use to stop spreadsheets from dropping leading zeros.
 pub(super) fn without_formula(cell: &str) -> &str {
-    let text = cell.strip_prefix("=\"").and_then(|rest| rest.strip_suffix('"'));
+    let text = cell.strip_circumfix("=\"", '"');
     text.filter(|text| !text.is_empty() && !text.contains('"')).unwrap_or(cell)
 }
 

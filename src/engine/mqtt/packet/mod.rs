@@ -94,6 +94,8 @@ pub fn decode_next_packet<'a>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::mqtt::frame::{FrameLimits, next_frame};
     use crate::mqtt::qos::PacketIdentifier;
@@ -145,8 +147,8 @@ mod tests {
         assert_eq!(decode(&[0x50, 2, 0x12, 0x34]), Ok(ClientPacket::Pubrec(acknowledgement)));
         assert_eq!(decode(&[0x62, 2, 0x12, 0x34]), Ok(ClientPacket::Pubrel(acknowledgement)));
         assert_eq!(decode(&[0x70, 2, 0x12, 0x34]), Ok(ClientPacket::Pubcomp(acknowledgement)));
-        assert!(matches!(decode(&[0x30, 3, 0, 1, b't']), Ok(ClientPacket::Publish(_))));
-        assert!(matches!(decode(&[0x82, 6, 0, 1, 0, 1, b'#', 1]), Ok(ClientPacket::Subscribe(_))));
-        assert!(matches!(decode(&[0xa2, 5, 0, 1, 0, 1, b'#']), Ok(ClientPacket::Unsubscribe(_))));
+        assert_matches!(decode(&[0x30, 3, 0, 1, b't']), Ok(ClientPacket::Publish(_)));
+        assert_matches!(decode(&[0x82, 6, 0, 1, 0, 1, b'#', 1]), Ok(ClientPacket::Subscribe(_)));
+        assert_matches!(decode(&[0xa2, 5, 0, 1, 0, 1, b'#']), Ok(ClientPacket::Unsubscribe(_)));
     }
 }

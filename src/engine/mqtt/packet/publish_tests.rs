@@ -1,5 +1,7 @@
 //! PUBLISH: decoding, violations, templates.
 
+use std::assert_matches;
+
 use proptest::prelude::{Just, Strategy, any, prop, prop_assert_eq, prop_oneof, proptest};
 
 use super::{
@@ -107,7 +109,7 @@ fn what_cannot_be_written_is_an_error_and_leaves_the_buffer_alone() {
     message.packet_identifier = None;
     assert_eq!(encode_publish(&mut out, VERSION, &message), Err(EncodeError::PacketIdentifierMissing));
     let too_long = encode_publish_head_template(&mut out, "t", usize::MAX, QoS::AtMostOnce, false, None);
-    assert!(matches!(too_long, Err(EncodeError::PacketTooLong { .. })));
+    assert_matches!(too_long, Err(EncodeError::PacketTooLong { .. }));
     assert_eq!(out, [1]);
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the encoding of commands in the log.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use proptest::prelude::{any, proptest};
 use prost::Message as _;
@@ -69,7 +71,7 @@ fn what_a_newer_version_wrote_is_refused_and_not_skipped() {
     let revoke = Command::RevokeToken { id: crate::domain::id::TokenId::new("t") };
     let mut cut = encode_command(&revoke).to_vec();
     cut.pop();
-    assert!(matches!(decode_command(cut.into()), Err(WireError::Encoding(_))));
+    assert_matches!(decode_command(cut.into()), Err(WireError::Encoding(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Issuers and authenticators: the catalog's rules, with every command and state passed through its encoding.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::sample;
@@ -154,8 +155,8 @@ fn concurrent_changes_duplicate_urls_and_too_many_issuers_are_rejected() {
     let mut catalog = state();
     let stale = IdentityChange::PutIssuer(Arc::new(issuer(&catalog, "a", "other")));
     put_issuer(&mut catalog, "a", "url").unwrap();
-    assert!(matches!(apply(&mut catalog, stale), Err(Rejection::ChangedConcurrently { .. })));
-    assert!(matches!(put_issuer(&mut catalog, "b", "url"), Err(Rejection::SettingTaken { .. })));
+    assert_matches!(apply(&mut catalog, stale), Err(Rejection::ChangedConcurrently { .. }));
+    assert_matches!(put_issuer(&mut catalog, "b", "url"), Err(Rejection::SettingTaken { .. }));
     for name in (1..ISSUERS_MAX).map(|number| number.to_string()) {
         put_issuer(&mut catalog, &name, &name).unwrap();
     }

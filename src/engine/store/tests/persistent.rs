@@ -1,5 +1,6 @@
 //! Tests of persistent sessions and last wills: encoding, the leader's background work, waiters and backups.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -328,10 +329,7 @@ async fn the_leader_places_partitions_and_ends_sessions_and_its_only_node_cannot
     assert!(placement.version.term > 0, "stamps have the term of their entry");
     catalog.propose(Command::SettlePartitions(vec![(0, placement.version)])).await.unwrap();
     let removed = store.remove_node(NODE.into()).await;
-    assert!(
-        matches!(&removed, Err(MembershipError::Refused { reason }) if reason.contains("majority")),
-        "{removed:?}"
-    );
+    assert_matches!(&removed, Err(MembershipError::Refused { reason }) if reason.contains("majority"));
 
     // Backdate the disconnect, so that the session is about to expire.
     let left_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 799_900_000_000);

@@ -1,5 +1,6 @@
 //! Tests that acknowledged changes survive a restart, and that observers see every applied change.
 
+use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
@@ -139,11 +140,11 @@ async fn a_change_is_visible_when_it_is_acknowledged_and_a_refusal_says_why() {
     let (store, recorder) = start(directory.path()).await;
     let catalog = store.catalog();
     let operation = catalog.mutate(sample::create_registry("r1"), context()).await.expect("allowed");
-    assert!(matches!(operation.metadata, OperationMetadata::CreateRegistry { .. }));
+    assert_matches!(operation.metadata, OperationMetadata::CreateRegistry { .. });
     assert_eq!(operation.created_by, "tester");
     assert!(catalog.read(|catalog| catalog.registry("r1").is_some()));
     let refused = catalog.mutate(sample::create_registry("r1"), context()).await;
-    assert!(matches!(refused, Err(StoreError::Rejected(Rejection::IdTaken { .. }))), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Rejected(Rejection::IdTaken { .. })));
 
     let (done, waiting) = oneshot::channel();
     let message = sample::permanent("$registries/r1/config", b"c");
@@ -152,7 +153,7 @@ async fn a_change_is_visible_when_it_is_acknowledged_and_a_refusal_says_why() {
     });
     assert_eq!(waiting.await.expect("called"), Ok(()));
     let last = recorder.events.lock().last().cloned();
-    assert!(matches!(last, Some((_, Event::PermanentSet { .. }))), "told before the answer: {last:?}");
+    assert_matches!(last, Some((_, Event::PermanentSet { .. })), "told before the answer");
     store.shutdown().await;
     // The node has ended its epoch before it closed.
     let refused = catalog.mutate(sample::create_registry("r2"), context()).await;

@@ -1,5 +1,6 @@
 //! Tests of sessions: restarts, observer events, and a nearly full disk.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,7 +110,7 @@ async fn no_session_opens_while_a_pause_is_unrecorded() {
     fill(&catalog).await;
     catalog.set_unrecorded_pause(true);
     let refused = open(&catalog, session.clone()).await;
-    assert!(matches!(refused, Err(StoreError::Unavailable { may_have_applied: false, .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::Unavailable { may_have_applied: false, .. }));
     catalog.set_unrecorded_pause(false);
     open(&catalog, session).await.expect("admitted");
     store.shutdown().await;
@@ -195,7 +196,7 @@ async fn clients_come_and_go_while_the_disk_refuses_changes() {
     let mut status = store.status();
     status.wait_for(|status| status.disk_free_bytes == 999).await.expect("the node runs");
     let refused = catalog.mutate(sample::create_registry("r9"), context()).await;
-    assert!(matches!(refused, Err(StoreError::StorageFull { .. })), "{refused:?}");
+    assert_matches!(refused, Err(StoreError::StorageFull { .. }));
     open(&catalog, sample::open_session(1, epoch)).await.expect("there is room for it");
     subscribe(&catalog, 1, epoch).await.expect("there is room for it");
     close(&catalog, &sample::open_session(1, epoch)).await.expect("there is room for it");
@@ -246,6 +247,6 @@ async fn startup_changes_are_retried_until_stored_or_rejected() {
     assert_eq!(attempts.load(Ordering::SeqCst), 2);
     assert!(catalog.read(|catalog| catalog.token(&token.id).is_some()));
     let rejected = catalog.until_stored("the token", || catalog.revoke_token(token.id.clone())).await;
-    assert!(matches!(rejected, Err(StoreError::Rejected(Rejection::LastAdministrator { .. }))));
+    assert_matches!(rejected, Err(StoreError::Rejected(Rejection::LastAdministrator { .. })));
     store.shutdown().await;
 }

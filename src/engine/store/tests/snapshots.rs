@@ -1,5 +1,6 @@
 //! Tests of the snapshot encoding.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -192,7 +193,7 @@ fn a_cut_snapshot_is_refused_wherever_it_is_cut() {
         assert!(read(&bytes[..length]).is_err(), "cut at {length} of {}", bytes.len());
     }
     let more = [bytes.as_slice(), &[0]].concat();
-    assert!(matches!(read(&more), Err(SnapshotError::Item { .. })));
+    assert_matches!(read(&more), Err(SnapshotError::Item { .. }));
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn a_missing_item_is_noticed() {
     }));
     let end = item(pb::snapshot_item::Item::End(pb::SnapshotEnd { items: 1 }));
     let result = read(&[header.clone(), end].concat());
-    assert!(matches!(result, Err(SnapshotError::Incomplete { found: 0, expected: 1 })), "{result:?}");
+    assert_matches!(result, Err(SnapshotError::Incomplete { found: 0, expected: 1 }));
     let end = item(pb::snapshot_item::Item::End(pb::SnapshotEnd { items: 0 }));
     assert_eq!(read(&[header, end].concat()).expect("whole").applied_index(), 5);
 }
@@ -219,7 +220,7 @@ fn newer_formats_and_unknown_items_are_refused() {
         term: 0,
         serial: 0,
     }));
-    assert!(matches!(read(&newer), Err(SnapshotError::UnknownVersion { found: 9, newest_known: 1 })));
+    assert_matches!(read(&newer), Err(SnapshotError::UnknownVersion { found: 9, newest_known: 1 }));
     let header = item(pb::snapshot_item::Item::Header(pb::SnapshotHeader {
         version: 1,
         applied_index: 5,
@@ -229,15 +230,15 @@ fn newer_formats_and_unknown_items_are_refused() {
     // Field 31, which no version wrote so far.
     let unknown = [3, 0xfa, 0x01, 0x00];
     let result = read(&[header.as_slice(), &unknown].concat());
-    assert!(matches!(result, Err(SnapshotError::Item { position: 1, .. })), "{result:?}");
+    assert_matches!(result, Err(SnapshotError::Item { position: 1, .. }));
 }
 
 #[test]
 fn a_corrupt_length_causes_no_large_allocation() {
     let huge = [0xff, 0xff, 0xff, 0xff, 0x0f, 1, 2, 3];
-    assert!(matches!(read(&huge), Err(SnapshotError::ItemTooLong { .. })));
+    assert_matches!(read(&huge), Err(SnapshotError::ItemTooLong { .. }));
     let endless = [0xff; 16];
-    assert!(matches!(read(&endless), Err(SnapshotError::Item { .. })));
+    assert_matches!(read(&endless), Err(SnapshotError::Item { .. }));
 }
 
 #[test]
@@ -251,7 +252,7 @@ fn contradictions_are_refused() {
     let orphan = pb::Device { id: "d1".into(), registry_id: "nowhere".into(), ..pb::Device::default() };
     let orphan = item(pb::snapshot_item::Item::Device(orphan));
     let end = item(pb::snapshot_item::Item::End(pb::SnapshotEnd { items: 1 }));
-    assert!(matches!(read(&[header, orphan, end].concat()), Err(SnapshotError::Contradiction(_))));
+    assert_matches!(read(&[header, orphan, end].concat()), Err(SnapshotError::Contradiction(_)));
 }
 
 proptest! {

@@ -292,6 +292,8 @@ pub(super) fn pending_will_from_wire(stored: pb::PendingWill) -> Result<PendingW
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -315,10 +317,10 @@ mod tests {
     #[test]
     fn a_malformed_silent_after_is_not_read_as_off() {
         let stored = pb::SessionSettings { silent_after: Some("soon".to_owned()), ..Default::default() };
-        assert!(matches!(
+        assert_matches!(
             settings_from_wire(Some(stored)),
             Err(WireError::Malformed { field: "silent_after" })
-        ));
+        );
     }
 
     #[test]

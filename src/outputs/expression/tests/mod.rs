@@ -2,6 +2,8 @@
 
 mod reference;
 
+use std::assert_matches;
+
 use serde_json::{Value as Json, json};
 
 use super::*;
@@ -206,9 +208,9 @@ fn a_missing_key_is_told_from_other_errors() {
     for source in ["json.x", "json.n.x.y", "json.x * 2", "from_unix(json['x'])", "has(json.x.y)"] {
         assert_eq!(evaluate(source), Err(NoValue::MissingKey("x".into())), "{source}");
     }
-    assert!(matches!(evaluate("has(json.t.x)"), Err(NoValue::MissingKey(_))));
+    assert_matches!(evaluate("has(json.t.x)"), Err(NoValue::MissingKey(_)));
     for source in ["json.s * 2", "1 / 0", "json.big + 1", "from_unix(1700000000000)", "text", "1e308 * 10"] {
-        assert!(matches!(evaluate(source), Err(NoValue::Failed(_))), "{source}");
+        assert_matches!(evaluate(source), Err(NoValue::Failed(_)), "{source}");
     }
 }
 

@@ -22,7 +22,7 @@ const ATTEMPTS_MAX: u8 = 3;
 /// The queue of a shared subscription ends with its last member. It counts as drained after this long without messages.
 const DRAINED_AFTER: Duration = Duration::from_secs(2);
 /// Steady traffic delays leaving a shared subscription by at most this long.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(300);
+const DRAIN_TIME_MAX: Duration = Duration::from_mins(5);
 /// The delay between attempts to store finished filters.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(5);
 

@@ -13,7 +13,7 @@ use crate::definition::target::MqttKeys;
 
 /// The name that the remote broker has for a local topic.
 pub(super) fn remote_topic(keys: &MqttKeys, local: &str) -> String {
-    format!("{}{}", keys.prefix, local.strip_prefix('$').unwrap_or(local))
+    format!("{}{}", keys.prefix, local.trim_prefix('$'))
 }
 
 /// The properties of a message from `device` to the remote broker. Its Response Topic is translated only if the bridge

@@ -23,7 +23,7 @@ use super::wire::{self, KafkaRequest, TopicMetadata};
 use crate::pace::now;
 
 /// New partitions of the topic are found after this time, as by the Java client.
-const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+const METADATA_AGE_MAX: Duration = Duration::from_mins(5);
 /// How many known brokers one refresh asks before it falls back to the bootstrap addresses.
 const ASKED_BROKERS_MAX: usize = 8;
 

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::{
     io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
@@ -53,7 +54,7 @@ fn read_error(stream: &mut TcpStream) -> ErrorKind {
 fn is_silent(stream: &mut TcpStream) {
     stream.set_read_timeout(Some(SILENCE)).unwrap();
     let error = read_error(stream);
-    assert!(matches!(error, ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
+    assert_matches!(error, ErrorKind::WouldBlock | ErrorKind::TimedOut);
     stream.set_read_timeout(Some(WAIT)).unwrap();
 }
 
@@ -109,7 +110,7 @@ fn refusing_ends_what_is_open_and_what_comes() {
     line.proxy.change(|table| table.pair(0, 1).refuse = true);
     for stream in [&mut line.far, &mut line.near, &mut dial(&line.proxy)] {
         let error = read_error(stream);
-        assert!(matches!(error, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset), "{error}");
+        assert_matches!(error, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
     }
 }
 

@@ -116,6 +116,8 @@ fn read(file: &File) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -129,7 +131,7 @@ mod tests {
         assert!(Mark::open(&log, Some(9)).is_ok(), "entries that were never confirmed may be there");
         drop(Mark::open(&log, Some(7)));
         let error = Mark::open(&log, Some(6)).err().unwrap();
-        assert!(matches!(error, ClusterStartError::LogTruncated { expected: 9, found: 6, .. }), "{error}");
+        assert_matches!(error, ClusterStartError::LogTruncated { expected: 9, found: 6, .. });
     }
 
     #[test]

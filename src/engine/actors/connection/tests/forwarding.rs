@@ -1,5 +1,7 @@
 //! Tests publishers and subscribers on different nodes. This node is real, and fake links stand in for the others.
 
+use std::assert_matches;
+
 use super::*;
 use crate::actors::publisher::{self, PublisherError};
 use crate::domain::principal::{Principal, SpaceId};
@@ -239,6 +241,6 @@ async fn the_api_waits_for_the_nodes_of_subscribers() {
         published.await.expect("it is with its subscribers");
     }
     world.links.set_load(OTHER, BACKLOG_BYTES_MAX + 1, true);
-    assert!(matches!(publish().await, Err(PublisherError::Congested)));
+    assert_matches!(publish().await, Err(PublisherError::Congested));
     assert_eq!(world.sent().len(), 1);
 }

@@ -175,7 +175,7 @@ fn pattern(term: &str, stored_form: impl Fn(&str) -> String) -> String {
 }
 
 fn unquoted(value: &str) -> &str {
-    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let inner = value.strip_circumfix('"', '"');
     inner.filter(|it| !it.is_empty()).unwrap_or(value)
 }
 

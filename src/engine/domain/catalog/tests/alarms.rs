@@ -1,5 +1,6 @@
 //! Alarms in the catalog. The tests play the output, and check after each command that a snapshot loses nothing.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
@@ -162,7 +163,7 @@ fn a_late_repeated_or_paused_batch_is_rejected() {
     plant.submit(first.clone()).unwrap();
     let outdated = AlarmBatch { revision: 2, ..plant.batch(11, Raise, &["d1"]) };
     for batch in [first, late, outdated] {
-        assert!(matches!(plant.submit(batch), Err(Rejection::ChangedConcurrently { .. })));
+        assert_matches!(plant.submit(batch), Err(Rejection::ChangedConcurrently { .. }));
     }
     plant.observe(11, Raise, &["d2"]);
     plant.apply(Command::ChangeOutput(OutputChange::Pause(plant.rule.id, true))).unwrap();

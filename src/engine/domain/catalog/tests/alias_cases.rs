@@ -1,5 +1,7 @@
 //! Tests of conflicting and malformed aliases.
 
+use std::assert_matches;
+
 use super::{Fixture, aliases, create_registry, device};
 use crate::domain::catalog::{
     AttributesPatch, Change, CreateDevice, Event, PageRequest, Rejection, UpdateDevice,
@@ -34,7 +36,7 @@ fn own_aliases_conflict_too() {
     let mut fixture = Fixture::new();
     let result = fixture.add_alias("d1", "my/ali", "$devices/d1/");
     // If two new aliases conflict, the error may name either one.
-    assert!(matches!(result, Err(Rejection::AliasConflict { .. })), "{result:?}");
+    assert_matches!(result, Err(Rejection::AliasConflict { .. }));
 }
 
 #[test]
@@ -56,7 +58,7 @@ fn targets_outside_the_own_device_are_invalid() {
     let mut fixture = Fixture::new();
     for target in ["$devices/d2/events", "$registries/r/events", "$monitoring/d1/json"] {
         let result = fixture.add_alias("d1", "new", target);
-        assert!(matches!(result, Err(Rejection::InvalidAlias(_))), "{target}: {result:?}");
+        assert_matches!(result, Err(Rejection::InvalidAlias(_)), "{target}");
     }
 }
 

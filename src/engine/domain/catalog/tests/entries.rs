@@ -1,5 +1,7 @@
 //! Changes of single labels, aliases and log options.
 
+use std::assert_matches;
+
 use super::Fixture;
 use crate::domain::alias::ALIASES_PER_DEVICE_MAX;
 use crate::domain::catalog::{
@@ -42,9 +44,9 @@ fn a_change_of_one_alias_leaves_the_others_and_keeps_all_rules() {
     let expected = [("one", "$devices/d2/events/1"), ("two", "$devices/d2/events/2")];
     assert_eq!(aliases_of(&fixture, "d2"), expected.map(|(alias, target)| (alias.into(), target.into())));
     let conflict = fixture.mutate(aliases("d2", &[("temperature", Some("$devices/{id}/events"))]));
-    assert!(matches!(conflict, Err(Rejection::AliasConflict { .. })), "temp is an alias of d1: {conflict:?}");
+    assert_matches!(conflict, Err(Rejection::AliasConflict { .. }), "temp is an alias of d1");
     let form = fixture.mutate(aliases("d2", &[("x", Some("elsewhere"))]));
-    assert!(matches!(form, Err(Rejection::InvalidAlias(_))), "{form:?}");
+    assert_matches!(form, Err(Rejection::InvalidAlias(_)));
     for number in 2..ALIASES_PER_DEVICE_MAX {
         fixture.done(aliases("d2", &[(&format!("n{number:04}"), Some("$devices/{id}/events"))]));
     }

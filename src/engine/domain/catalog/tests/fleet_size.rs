@@ -1,5 +1,6 @@
 //! Tests that the work of a command or query does not grow with the fleet.
 
+use std::assert_matches;
 use std::borrow::Cow;
 use std::collections::HashSet;
 
@@ -197,7 +198,7 @@ fn only_offline_sessions_are_packed_even_after_a_snapshot() {
         assert_eq!(catalog.all_persistent_sessions().count(), 40);
     }
     fleet.disconnect(7, 2);
-    assert!(matches!(fleet.catalog.session(asleep.id), Some(Cow::Owned(it)) if it == asleep));
+    assert_matches!(fleet.catalog.session(asleep.id), Some(Cow::Owned(it)) if it == asleep);
     assert_eq!(fleet.catalog.persistence(asleep.id).unwrap().left_at, Some(at(2)));
 }
 
@@ -230,10 +231,7 @@ fn a_persistent_session_that_contradicts_other_records_is_rejected() {
         (other, Some(connection(2))),
     ] {
         let result = load(session, connection);
-        assert!(
-            matches!(result, Err(ImportError::Invalid { position, .. }) if position == last as u64 + 1),
-            "{result:?}"
-        );
+        assert_matches!(result, Err(ImportError::Invalid { position, .. }) if position == last as u64 + 1);
     }
 }
 
@@ -264,7 +262,7 @@ fn a_later_page_visits_only_its_entries() {
         let (catalog, mut search) = (&fleet.catalog, DeviceSearch { size: 20, ..DeviceSearch::default() });
         search.after = DeviceDirectory::new(catalog).search(&search, catalog).next;
         let of_devices = visits::during(|| catalog.matching_devices(&search).take(5).count());
-        assert!(matches!(of_devices, (5..10, 5)), "{of_devices:?}");
+        assert_matches!(of_devices, (5..10, 5));
 
         let space = catalog.session(fleet.sessions[0]).map(|it| it.principal.space());
         let filter = SessionFilter { space, ..SessionFilter::default() };
@@ -273,6 +271,6 @@ fn a_later_page_visits_only_its_entries() {
             after: catalog.persistent_sessions(&filter, &PageRequest::first(20)).next,
         };
         let of_sessions = visits::during(|| catalog.persistent_sessions(&filter, &page).items.len());
-        assert!(matches!(of_sessions, (5..20, 5)), "{of_sessions:?}");
+        assert_matches!(of_sessions, (5..20, 5));
     }
 }

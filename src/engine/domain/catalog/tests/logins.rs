@@ -1,5 +1,6 @@
 //! Expiry and limits of single sign-on logins.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::Fixture;
@@ -72,7 +73,7 @@ fn logins_have_a_limit_that_is_separate_from_tokens_max() {
     for number in 1..=LOGINS_MAX {
         add(number, true).unwrap();
     }
-    assert!(matches!(add(LOGINS_MAX + 1, true), Err(Rejection::TooMany { limit: Limit::Logins, .. })));
+    assert_matches!(add(LOGINS_MAX + 1, true), Err(Rejection::TooMany { limit: Limit::Logins, .. }));
     add(LOGINS_MAX + 2, false).unwrap();
 }
 

@@ -1,5 +1,6 @@
 //! Outputs in the catalog.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::{Fixture, create_registry};
@@ -53,7 +54,7 @@ fn of_two_changes_of_one_revision_the_second_is_refused_and_neither_ends_a_pause
     fixture.apply(Command::ChangeOutput(OutputChange::Pause(first.id, true))).unwrap();
     let next = Output { revision: 2, ..first.clone() };
     assert_eq!(put(&mut fixture, next.clone()), Ok(()));
-    assert!(matches!(put(&mut fixture, next), Err(Rejection::ChangedConcurrently { .. })));
+    assert_matches!(put(&mut fixture, next), Err(Rejection::ChangedConcurrently { .. }));
     assert!(fixture.catalog.output_of_queue(first.dead_letters()).is_some_and(|it| it.is_paused));
 }
 
@@ -61,7 +62,7 @@ fn of_two_changes_of_one_revision_the_second_is_refused_and_neither_ends_a_pause
 fn a_registry_stays_while_it_has_an_output() {
     let (mut fixture, first) = with_output();
     let delete = || Change::DeleteRegistry { id: RegistryId::new("r1") };
-    assert!(matches!(fixture.mutate(delete()), Err(Rejection::HasOutput { .. })));
+    assert_matches!(fixture.mutate(delete()), Err(Rejection::HasOutput { .. }));
     fixture.apply(Command::ChangeOutput(OutputChange::Delete(first.id))).unwrap();
     assert!(fixture.mutate(delete()).is_ok());
 }

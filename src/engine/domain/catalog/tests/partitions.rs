@@ -1,5 +1,7 @@
 //! The spool, and the placement as the catalog records it.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 
 use super::Fixture;
@@ -88,9 +90,7 @@ fn stored_messages_stay_in_the_spool_until_every_partition_has_them() {
         fixture.store(&Bytes::from(payload)).unwrap();
     }
     let [(first, item), (second, _)] = &fixture.spooled()[..] else { panic!("two were stored") };
-    assert!(
-        matches!(item, SpoolItem::Message { is_stored: true, retain: false, origin, .. } if *origin == Some(session))
-    );
+    assert_matches!(item, SpoolItem::Message { is_stored: true, retain: false, origin, .. } if *origin == Some(session));
     assert_eq!(fixture.catalog.spool_after(*first).count(), 1);
     for (reports, left) in
         [(vec![(0, *second)], 2), (vec![(1, *first), (0, *first), (9, *first)], 1), (vec![(1, *second)], 0)]

@@ -1,5 +1,7 @@
 //! Tests of resuming, detaching and ending persistent sessions.
 
+use std::assert_matches;
+
 use super::sessions::{EPOCH, fixture, id, open};
 use super::{Fixture, owner};
 use crate::domain::catalog::{
@@ -240,7 +242,7 @@ fn lower_settings_apply_to_the_sessions_that_exist() {
         device_queue,
         ..SpaceSettingsPatch::default()
     });
-    assert!(matches!(fixture.events.last(), Some(Event::SessionSettingsChanged { .. })));
+    assert_matches!(fixture.events.last(), Some(Event::SessionSettingsChanged { .. }));
     let limits = [
         QueueLimits { messages_max: Some(3), ..QueueLimits::DEVICE },
         QueueLimits::BACKEND,
@@ -279,11 +281,8 @@ fn deleting_a_session_or_its_entity_ends_it_with_its_connection() {
         [(1, "d1"), (2, "d2")].map(|(number, entity)| fixture.resume(id(1, number), entity, "c", 0));
     let delete = Command::DeleteSession { id: sessions[0] };
     assert_eq!(fixture.apply(delete.clone()), Ok(Outcome::Done));
-    assert!(matches!(fixture.apply(delete), Err(Rejection::NotFound { .. })));
-    assert!(matches!(
-        fixture.apply(Command::DeleteSession { id: id(1, 2) }),
-        Err(Rejection::NotFound { .. })
-    ));
+    assert_matches!(fixture.apply(delete), Err(Rejection::NotFound { .. }));
+    assert_matches!(fixture.apply(Command::DeleteSession { id: id(1, 2) }), Err(Rejection::NotFound { .. }));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
     assert_eq!(fixture.ended(), [(id(1, 1), CloseCause::Deleted), (id(1, 2), CloseCause::Revoked)]);
     assert_eq!((fixture.catalog.all_persistent_sessions().count(), fixture.next_due()), (0, None));

@@ -1,5 +1,7 @@
 //! Tests of applying a fleet file to one entity.
 
+use std::assert_matches;
+
 use super::{Fixture, aliases, certificate, create_registry, password};
 use crate::domain::catalog::{
     Command, Event, Outcome, Put, PutAttributes, PutChange, PutCredentials, PutEntity, PutResult,
@@ -158,7 +160,7 @@ fn credentials_are_removed_only_if_the_list_is_complete() {
     unhashed.credentials.passwords[0].hash = "".into();
     let missing = Rejection::NotFound { resource: Resource::Password, id: "q".into() };
     assert_eq!(fixture.put(unhashed), Err(missing), "a password without a hash must be there");
-    assert!(matches!(fixture.put(with(&[4, 5, 6, 7], &[], false)), Err(Rejection::TooMany { .. })));
+    assert_matches!(fixture.put(with(&[4, 5, 6, 7], &[], false)), Err(Rejection::TooMany { .. }));
 }
 
 #[test]

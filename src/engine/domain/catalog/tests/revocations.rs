@@ -1,5 +1,7 @@
 //! CRLs in the catalog: batches, limits, links, lock-outs, races with provisioning, and the work of a large list.
 
+use std::assert_matches;
+
 use super::provisioning::{add_authority, admit};
 use super::{Fixture, create_registry};
 use crate::domain::authority::ProvisioningError;
@@ -118,13 +120,13 @@ fn a_ca_is_added_only_with_the_last_batch_of_its_list() {
     }
     assert_eq!(fixture.catalog.authorities_of(&first.registry).len(), 1);
     let again = fixture.catalog.plan_revocations(&first, 0);
-    assert!(matches!(again, Err(Rejection::AuthorityNameTaken { .. })));
+    assert_matches!(again, Err(Rejection::AuthorityNameTaken { .. }));
 
     let mut raced = Fixture::new();
     let [command] =
         raced.planned(&CrlUpload { adds_authority: true, ..upload("r", [1]) }).try_into().unwrap();
     raced.apply(add_authority("r2")).unwrap();
-    assert!(matches!(raced.apply(command), Err(Rejection::AuthorityTaken { .. })));
+    assert_matches!(raced.apply(command), Err(Rejection::AuthorityTaken { .. }));
     assert!(raced.catalog.revocations().is_empty());
 }
 
@@ -152,7 +154,7 @@ fn an_interrupted_upload_resumes_and_a_repeated_one_needs_no_entry() {
     fixture.apply(commands.next().unwrap()).unwrap();
     assert_eq!(fixture.catalog.revocations().lineage(&[2; 32]).deadline_s(), None);
     fixture.store_lists(&upload("r", [9999]));
-    assert!(matches!(fixture.apply(commands.next().unwrap()), Err(Rejection::ChangedConcurrently { .. })));
+    assert_matches!(fixture.apply(commands.next().unwrap()), Err(Rejection::ChangedConcurrently { .. }));
     assert_eq!(fixture.planned(&large).len(), 2);
     fixture.store_lists(&large);
     assert!([0, 4999, 9999].iter().all(|number| fixture.is_listed(*number)) && !fixture.is_listed(5000));

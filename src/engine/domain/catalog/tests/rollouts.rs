@@ -1,5 +1,7 @@
 //! Tests of the rules that keep a rollout safe, whatever steps a leader proposes.
 
+use std::assert_matches;
+
 use super::{Fixture, device};
 use crate::domain::catalog::{Catalog, Change, Command, Limit, Outcome, Rejection};
 use crate::domain::device_command::{CommandId, CommandStatus};
@@ -137,7 +139,7 @@ fn failures_stop_the_same_batch_and_must_be_accepted() {
     assert!(!fixture.has_config("e3"));
     fixture.act("a", RolloutAction::Pause).unwrap();
     let refused = fixture.act("a", RolloutAction::Resume { accept_failures: false });
-    assert!(matches!(refused, Err(Rejection::FailuresNotAccepted { failed: 2, .. })));
+    assert_matches!(refused, Err(Rejection::FailuresNotAccepted { failed: 2, .. }));
     fixture.act("a", RolloutAction::Resume { accept_failures: true }).unwrap();
     assert_eq!(fixture.steps([failed("e2"), patch("e3")]).state, RolloutState::Running);
     fixture.act("a", RolloutAction::Pause).unwrap();
@@ -162,9 +164,9 @@ fn a_repeated_approval_does_not_open_the_next_wave() {
     let mut fixture = Fixture::with_rollout(patch_spec("1 pause 2 pause 100%"));
     let approve = |wave| RolloutAction::Approve { wave };
     fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
-    assert!(matches!(fixture.act("a", approve(1)), Err(Rejection::WaveNotAwaited { wave: 2, .. })));
+    assert_matches!(fixture.act("a", approve(1)), Err(Rejection::WaveNotAwaited { wave: 2, .. }));
     fixture.steps([RolloutStep::Advance { wave: 0 }]);
-    assert!(matches!(fixture.act("a", approve(2)), Err(Rejection::WaveNotAwaited { current: 1, .. })));
+    assert_matches!(fixture.act("a", approve(2)), Err(Rejection::WaveNotAwaited { current: 1, .. }));
     assert_eq!(fixture.act("a", approve(1)).unwrap().wave, 1);
     fixture.steps([patch("e1"), finish("e1", RolloutStatus::Succeeded), RolloutStep::Advance { wave: 1 }]);
     let repeated = fixture.act("a", approve(1)).unwrap();
@@ -179,7 +181,7 @@ fn canceling_freezes_the_records_and_cancels_commands() {
     let canceled = fixture.act("a", RolloutAction::Cancel).unwrap();
     assert_eq!(fixture.catalog.commands_of(&DeviceId::new("e0"))[0].status, CommandStatus::Canceled);
     assert_eq!(fixture.steps([finish("e0", RolloutStatus::Error), send("e1")]), canceled);
-    assert!(matches!(fixture.act("a", RolloutAction::Pause), Err(Rejection::RolloutFinished { .. })));
+    assert_matches!(fixture.act("a", RolloutAction::Pause), Err(Rejection::RolloutFinished { .. }));
 }
 
 #[test]
@@ -226,11 +228,9 @@ fn the_quota_archives_finished_rollouts_first_and_leaves_a_fair_share() {
 fn names_are_unique_and_the_number_of_rollouts_is_limited() {
     let mut fixture = Fixture::with_rollout(patch_spec("100%"));
     let new = |name: &str| new_rollout("r", name, patch_spec("100%"));
-    assert!(
-        matches!(fixture.apply(create(Rollout { id: 2, ..new("a") })), Ok(Outcome::Rollout(it)) if it.id == 1)
-    );
+    assert_matches!(fixture.apply(create(Rollout { id: 2, ..new("a") })), Ok(Outcome::Rollout(it)) if it.id == 1);
     let different = fixture.apply(create(new_rollout("r", "a", patch_spec("1 100%"))));
-    assert!(matches!(different, Err(Rejection::RolloutExists { .. })));
+    assert_matches!(different, Err(Rejection::RolloutExists { .. }));
 
     fixture.apply(create(Rollout { references: vec!["a".into()], ..new("retry") })).unwrap();
     fixture.act("a", RolloutAction::Cancel).unwrap();
@@ -329,7 +329,7 @@ fn an_archived_rollout_does_not_run_again() {
         (RolloutState::Canceled, 0, 1)
     );
     let rollback = fixture.apply(create(Rollout { references: vec!["v0".into()], ..new("rollback") }));
-    assert!(matches!(rollback, Err(Rejection::NotFound { .. })));
+    assert_matches!(rollback, Err(Rejection::NotFound { .. }));
 
     fixture.apply(create(new_rollout("r", "v0", patch_spec("1 100%")))).unwrap();
     assert_eq!(fixture.rollout_names()[100..], ["v100", "v0"]);

@@ -1,5 +1,7 @@
 //! Uniqueness, limits, credentials, operations and tokens.
 
+use std::assert_matches;
+
 use super::{
     Fixture, add_certificate, add_password, certificate, create_broker, create_registry, device, owner,
     password,
@@ -62,7 +64,7 @@ fn names_are_unique_in_their_scope_and_empty_names_are_exempt() {
     };
     fixture.done(named("d5", "r"));
     fixture.done(named("d6", "r2"));
-    assert!(matches!(fixture.mutate(named("d7", "r")), Err(Rejection::NameTaken { .. })));
+    assert_matches!(fixture.mutate(named("d7", "r")), Err(Rejection::NameTaken { .. }));
 }
 
 #[test]
@@ -80,7 +82,7 @@ fn a_certificate_belongs_to_one_entity_of_the_whole_server() {
 
     let twice = NewCredentials { certificates: vec![certificate(2), certificate(2)], password: None };
     let create = Change::CreateDevice(CreateDevice { credentials: twice, ..device("d9", "r") });
-    assert!(matches!(fixture.mutate(create), Err(Rejection::CertificateTaken { .. })));
+    assert_matches!(fixture.mutate(create), Err(Rejection::CertificateTaken { .. }));
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn removing_credentials_says_which_and_frees_them() {
     fixture.events.clear();
     let fingerprint = Fingerprint::from_sha1(&[1; 20]);
     let wrong_owner = Change::DeleteCertificate { owner: owner("r"), fingerprint: fingerprint.clone() };
-    assert!(matches!(fixture.mutate(wrong_owner), Err(Rejection::NotFound { .. })));
+    assert_matches!(fixture.mutate(wrong_owner), Err(Rejection::NotFound { .. }));
     fixture.done(Change::DeleteCertificate { owner: owner("b"), fingerprint });
     fixture.done(Change::DeletePassword { owner: owner("b"), id: PasswordId::new("p1") });
     let removed = |credential| Event::CredentialRemoved { owner: owner("b"), credential };
@@ -175,7 +177,7 @@ fn one_export_per_registry_with_a_name_unique_in_the_folder() {
     fixture.done(add_export("r", "x1", "n"));
     let exists = Rejection::ExportExists { registry: RegistryId::new("r") };
     assert_eq!(fixture.mutate(add_export("r", "x2", "")), Err(exists));
-    assert!(matches!(fixture.mutate(add_export("r2", "x2", "n")), Err(Rejection::NameTaken { .. })));
+    assert_matches!(fixture.mutate(add_export("r2", "x2", "n")), Err(Rejection::NameTaken { .. }));
     let registry = RegistryId::new("r");
     assert_eq!(
         fixture.catalog.export_of(&registry).expect("exists").map(|found| found.id.as_str()),
@@ -185,7 +187,7 @@ fn one_export_per_registry_with_a_name_unique_in_the_folder() {
         registry_id: RegistryId::new(registry),
         id: ExportId::new("x1"),
     };
-    assert!(matches!(fixture.mutate(delete("r2")), Err(Rejection::NotFound { .. })));
+    assert_matches!(fixture.mutate(delete("r2")), Err(Rejection::NotFound { .. }));
     fixture.done(delete("r"));
     fixture.done(add_export("r2", "x2", "n"));
 }
@@ -238,7 +240,7 @@ fn operations_are_listed_under_their_entity_also_after_its_deletion() {
     let page = fixture.catalog.operations_of(&owner("d1"), &PageRequest::first(10));
     let descriptions: Vec<_> = page.items.iter().map(|operation| operation.metadata.description()).collect();
     assert_eq!(descriptions, ["Create device", "Add password", "Delete device"]);
-    assert!(matches!(page.items[2].response, OperationResponse::Removal(_)));
+    assert_matches!(page.items[2].response, OperationResponse::Removal(_));
     assert_eq!(page.items[2].created_by, "tester");
     assert!(fixture.catalog.operation(&page.items[0].id).is_some());
 }
@@ -441,7 +443,7 @@ fn a_created_device_has_its_credentials_at_once() {
     assert_eq!(fixture.catalog.certificates_of(&owner("d8")).map(<[_]>::len), Ok(2));
     assert_eq!(fixture.catalog.passwords_of(&owner("d8")).map(<[_]>::len), Ok(1));
     fixture.done(Change::DeleteDevice { id: DeviceId::new("d8") });
-    assert!(matches!(fixture.catalog.certificates_of(&owner("d8")), Err(Rejection::NotFound { .. })));
+    assert_matches!(fixture.catalog.certificates_of(&owner("d8")), Err(Rejection::NotFound { .. }));
     assert_eq!(fixture.catalog.by_certificate(&[7; 32]), None);
     let gone = fixture.mutate(Change::DeleteDevice { id: DeviceId::new("d8") });
     assert_eq!(gone, Err(Rejection::NotFound { resource: Resource::Device, id: "d8".into() }));

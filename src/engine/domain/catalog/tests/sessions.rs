@@ -1,5 +1,6 @@
 //! Sessions: admission, takeover, subscriptions, and everything that ends them.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -475,7 +476,7 @@ fn a_token_that_may_read_messages_opens_views_and_they_end_with_it() {
     fixture.apply(Command::RevokeToken { id: TokenId::new("editor") }).expect("allowed");
     let left: Vec<_> = fixture.catalog.all_sessions().map(|session| session.id).collect();
     assert_eq!(left, [id(1, 5), id(1, 9)]);
-    assert!(matches!(fixture.events.last(), Some(Event::SessionClosed { cause: CloseCause::Revoked, .. })));
+    assert_matches!(fixture.events.last(), Some(Event::SessionClosed { cause: CloseCause::Revoked, .. }));
 }
 
 /// The end of a MAC address found nothing.

@@ -1,5 +1,6 @@
 //! Stored messages of permanent topics.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::{Fixture, device};
@@ -42,7 +43,7 @@ fn an_empty_payload_clears_and_is_still_delivered() {
     assert_eq!(payload(&fixture, "$devices/d1/state"), None);
     assert_eq!(fixture.catalog.stored_message_totals(), (0, 0));
     let last = fixture.events.last();
-    assert!(matches!(last, Some(Event::PermanentSet { payload, .. }) if payload.is_empty()));
+    assert_matches!(last, Some(Event::PermanentSet { payload, .. }) if payload.is_empty());
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Topic rules as a part of the state: revisions, conflicts with aliases, events.
 
+use std::assert_matches;
+
 use super::{Fixture, create_registry, device};
 use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, CreateDevice, Event, Rejection, SetRules, UpdateDevice,
@@ -59,7 +61,7 @@ fn rules_and_aliases_that_hide_each_other_are_refused_and_name_the_other() {
     let mut fixture = Fixture::new();
     for hidden in ["temp", "temp/#", "temperature/{id}", "my/alias/x", "my/alias/#"] {
         let refused = fixture.mutate(set("r", 0, &["plant/#", hidden])).map(|_| ()).unwrap_err();
-        assert!(matches!(&refused, Rejection::RuleHidden { pattern, .. } if pattern == hidden), "{refused}");
+        assert_matches!(&refused, Rejection::RuleHidden { pattern, .. } if pattern == hidden);
     }
     fixture.done(set("r", 0, &["plant/{id}/#", "my/#", "te/#", "{id}/#", "+/x"]));
     for (alias, pattern) in [("plant/", "plant/{id}/#"), ("pl", "plant/{id}/#"), ("te/", "te/#")] {
@@ -69,7 +71,7 @@ fn rules_and_aliases_that_hide_each_other_are_refused_and_name_the_other() {
     fixture.add_alias("d2", "plant/d2/x", "$devices/{id}/events").expect("hides a part only");
     let aliases = super::aliases(&[("te/", "$devices/{id}/")]);
     let new = CreateDevice { topic_aliases: aliases.clone(), ..device("d9", "r") };
-    assert!(matches!(fixture.mutate(Change::CreateDevice(new)), Err(Rejection::AliasHidesRule { .. })));
+    assert_matches!(fixture.mutate(Change::CreateDevice(new)), Err(Rejection::AliasHidesRule { .. }));
     fixture.done(Change::CreateDevice(CreateDevice { topic_aliases: aliases, ..device("d9", "r2") }));
 }
 

@@ -1,5 +1,7 @@
 //! Tests that last wills are published once, after their delay, even if their node fails.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 
 use super::persistent::{EXPIRY_S, at, keeping};
@@ -75,7 +77,7 @@ fn the_will_of_a_lost_node_follows_a_fence_in_the_spool() {
         let items: Vec<_> = fixture.catalog.spool_after(Stamp::default()).collect();
         let [(_, fence), (stamp, will)] = items[..] else { panic!("{items:?}") };
         assert_eq!(**fence, SpoolItem::Fence { node: 1 });
-        assert!(matches!(**will, SpoolItem::Message { is_will: true, is_stored: false, .. }));
+        assert_matches!(**will, SpoolItem::Message { is_will: true, is_stored: false, .. });
         assert_eq!(fixture.catalog.spooled_will(&client()), Some(stamp));
         fixture.apply(Command::SpoolTaken(vec![(0, stamp), (1, stamp)])).unwrap();
         assert_eq!(fixture.catalog.spooled_will(&client()), None);

@@ -1,5 +1,7 @@
 //! Tests of the journal check on intact, torn and damaged journals, and on journals from a newer engine version.
 
+use std::assert_matches;
+
 use openraft::EntryPayload;
 use openraft::storage::RaftLogStorageExt;
 use std::os::unix::fs::FileExt;
@@ -81,7 +83,7 @@ async fn a_torn_last_record_is_cut_off_wherever_it_is_torn() {
         torn[start..end].fill(0);
         std::fs::write(&journal, &torn).unwrap();
         let error = LogStore::open_legacy(&log).err().expect("the mark knows that the record was complete");
-        assert!(matches!(error, ClusterStartError::LogTruncated { expected: 4, found: 3, .. }), "{error}");
+        assert_matches!(error, ClusterStartError::LogTruncated { expected: 4, found: 3, .. });
         // After a power loss the mark may be older.
         std::fs::write(&journal, &torn).unwrap();
         let kept = std::fs::read(&mark).unwrap();
@@ -185,7 +187,7 @@ async fn a_torn_record_is_cut_off_whatever_clients_have_sent() {
             replace(&journal, &torn);
             check(&log).unwrap_or_else(|error| panic!("{hole}..{end}: {error}"));
             let mut found = End::default();
-            assert!(matches!(inspect(&journal, &mut found).unwrap(), JournalFinding::Whole { .. }));
+            assert_matches!(inspect(&journal, &mut found).unwrap(), JournalFinding::Whole { .. });
             assert_eq!(found.entry, Some(199), "{hole}..{end}");
             if let Ok(cut) = std::fs::read(dir.path().join("log.cut")) {
                 assert!(!cut.is_empty() && torn[begin..].starts_with(&cut), "it is kept");
@@ -208,7 +210,7 @@ async fn records_of_a_newer_engine_are_not_truncated() {
     }
     std::fs::write(&journal, &bytes).unwrap();
     let error = LogStore::open_legacy(&log).err().unwrap();
-    assert!(matches!(error, ClusterStartError::LogTruncated { expected: 8, .. }), "{error}");
+    assert_matches!(error, ClusterStartError::LogTruncated { expected: 8, .. });
     assert!(std::fs::read(&journal).unwrap() == bytes, "nothing was changed");
 }
 
