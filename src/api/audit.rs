@@ -1,7 +1,7 @@
-//! Records changes and denied calls in the audit log, and also in the node's log for log shipping.
+//! Records changes, denied calls and reads of payloads in the audit log, and in the node's log for log shipping.
 //!
 //! Every change gets a record. Rejected calls are cheap to generate, so similar ones are recorded only once a minute,
-//! and the next record says how many were skipped.
+//! and the next record says how many were skipped. Equal reads are merged in the same way ([`super::recent_reads`]).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -18,13 +18,14 @@ use rookery_engine::observe::refusals::LogThrottle;
 use smol_str::SmolStr;
 use tonic::{Code, Status};
 
+use super::recent_reads::RecentReads;
 use super::request_id::RequestId;
 
 /// The `tracing` target of audit lines.
 const TARGET: &str = "rookery::audit";
 
-/// Maximum length of a recorded error, in characters.
-const ERROR_CHARACTERS_MAX: usize = 300;
+/// Maximum length of a recorded error or detail, in characters.
+const TEXT_CHARACTERS_MAX: usize = 300;
 
 /// Once there are this many throttles, idle ones are dropped.
 const THROTTLES_KEPT: usize = 1024;
@@ -50,7 +51,8 @@ impl FailedAfterChange {
     }
 }
 
-/// A response extension by which a handler reports a dry run. The call has changed nothing, so it is not recorded.
+/// A response extension by which a handler reports a dry run. The call has changed nothing, so it is recorded
+/// only if it has read payloads.
 #[derive(Debug, Clone, Copy)]
 pub struct DryRunResponse;
 
@@ -78,15 +80,24 @@ pub struct AuditedCall {
     pub request_id: RequestId,
     /// Whether the call has made a change although it failed.
     pub has_changed: bool,
+    /// More about the call, as `key=value` pairs. Never a payload.
+    pub detail: String,
+    /// Whether the call has only read payloads.
+    pub is_read: bool,
 }
 
 impl AuditedCall {
-    /// Sets the affected resource and looks up its name. If the call deleted the resource, the earlier name is kept.
+    /// Sets the affected resource and looks up its name and folder. If the call deleted the resource, the earlier ones
+    /// are kept.
     pub fn set_resource(&mut self, id: &str, catalog: &Catalog) {
         // Use the owner's name for a session, because the ID of an ended session cannot be traced to its owner.
         let owner = || Some(catalog.session(SessionId::parse(id)?)?.principal.clone());
-        let of_entity =
-            catalog.principal(id).or_else(owner).map(|entity| catalog.name_of(&entity).to_owned());
+        let entity = catalog.principal(id).or_else(owner);
+        // The folder decides who may read the record, so it must be the resource's, whatever else the request names.
+        if let Some(folder) = entity.as_ref().and_then(|entity| catalog.folder_of(entity)) {
+            self.folder_id = folder.to_string();
+        }
+        let of_entity = entity.map(|entity| catalog.name_of(&entity).to_owned());
         match of_entity.or_else(|| Some(catalog.token(&TokenId::new(id))?.name.to_string())) {
             Some(name) => self.resource_name = name,
             None if self.resource_id != id => self.resource_name.clear(),
@@ -114,6 +125,7 @@ pub struct Auditor {
     refusals: Mutex<HashMap<Option<TokenId>, LogThrottle<RefusalKey>>>,
     /// Throttles the log lines of failed calls that are not audited, by request ID.
     failures: Mutex<LogThrottle<SmolStr>>,
+    reads: Mutex<RecentReads>,
 }
 
 impl Auditor {
@@ -127,15 +139,15 @@ impl Auditor {
         let Some(record) = self.record(call, outcome) else { return };
         let AuditRecord { event_type, subject_id, subject_name, address, resource_id, request_id, .. } =
             &record;
-        let [person_issuer, person_subject, person_email] =
-            [&record.person_issuer, &record.person_subject, &record.person_email]
+        let [person_issuer, person_subject, person_email, detail] =
+            [&record.person_issuer, &record.person_subject, &record.person_email, &record.detail]
                 .map(|text| (!text.is_empty()).then_some(text.as_str()));
         match outcome {
             Ok(()) => {
                 let folder_id = &record.folder_id;
                 tracing::info!(
                     target: TARGET, subject_id, subject_name, address, resource_id, folder_id, request_id,
-                    person_issuer, person_subject, person_email, "{event_type}"
+                    person_issuer, person_subject, person_email, detail, "{event_type}"
                 );
             }
             Err(_) => {
@@ -143,7 +155,7 @@ impl Auditor {
                 let code = Code::from_i32(record.code);
                 tracing::warn!(
                     target: TARGET, subject_id, subject_name, address, resource_id, ?code, error, left_out,
-                    request_id, person_issuer, person_subject, person_email, "{event_type} refused"
+                    request_id, person_issuer, person_subject, person_email, detail, "{event_type} refused"
                 );
             }
         }
@@ -155,7 +167,7 @@ impl Auditor {
     /// ID.
     pub fn log_failure(&self, call: &AuditedCall, status: &Status) {
         let (event_type, code, request_id) = (call.event_type, status.code(), call.request_id.text.as_str());
-        let error: String = status.message().chars().take(ERROR_CHARACTERS_MAX).collect();
+        let error: String = status.message().chars().take(TEXT_CHARACTERS_MAX).collect();
         let is_notable = code != Code::NotFound || call.request_id.is_given;
         if is_notable && self.failures.lock().note(clock::monotonic(), request_id.into()).is_some() {
             tracing::info!(target: "rookery::api", request_id, ?code, error, "{event_type} failed");
@@ -171,18 +183,38 @@ impl Auditor {
         }
     }
 
-    /// The record of a call; `None` if a similar one was refused recently.
+    /// Waits until the records so far are written, so that a burst does not overflow the writer's queue. Blocks.
+    pub fn flush(&self) {
+        self.log.flush();
+    }
+
+    /// The record of a call; `None` if a similar one was refused recently, or an equal read was recorded.
     fn record(&self, call: AuditedCall, outcome: Result<(), &Status>) -> Option<AuditRecord> {
         let (code, error, left_out) = match outcome {
+            Ok(()) if call.is_read => {
+                let caller = (call.token.as_ref().map(|token| &token.id), call.address);
+                let resource = (&call.folder_id, &call.resource_id, &call.resource_name, &call.detail);
+                let read = (caller, call.event_type, resource);
+                (0, String::new(), self.reads.lock().note(clock::monotonic(), read)?)
+            }
             Ok(()) => (0, String::new(), 0),
             Err(status) => {
                 let code = status.code().into();
-                let error = status.message().chars().take(ERROR_CHARACTERS_MAX).collect();
+                let error = status.message().chars().take(TEXT_CHARACTERS_MAX).collect();
                 (code, error, if call.has_changed { 0 } else { self.left_out(&call, code)? })
             }
         };
         let AuditedCall {
-            event_type, token, address, resource_id, folder_id, resource_name, request_id, ..
+            event_type,
+            token,
+            address,
+            resource_id,
+            folder_id,
+            resource_name,
+            request_id,
+            detail,
+            is_read,
+            ..
         } = call;
         let person = token.as_deref().and_then(ApiToken::person);
         Some(AuditRecord {
@@ -201,6 +233,8 @@ impl Auditor {
             error,
             left_out,
             request_id: request_id.text.into(),
+            detail: detail.chars().take(TEXT_CHARACTERS_MAX).collect(),
+            is_read,
         })
     }
 

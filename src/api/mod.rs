@@ -20,6 +20,7 @@
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
 //! * [`discarding`] rejects lower limits that would delete queued messages.
 //! * [`crl`] verifies and stores certificate revocation lists, and [`namesakes`] relates CAs with one subject.
+//! * [`call_audit`] adds to a call's audit records, and [`recent_reads`] merges those of equal reads.
 //! * [`reflection`] describes the API to tools.
 //! * [`sso`] implements single sign-on, and [`device_csv`] validates the files of the console's import.
 //!
@@ -30,6 +31,7 @@ pub mod access;
 mod admission;
 pub mod audit;
 mod body;
+mod call_audit;
 mod consistency;
 pub mod convert;
 pub mod credential;
@@ -55,6 +57,7 @@ pub mod problems;
 pub mod publish;
 mod queue_reports;
 pub mod rebalance;
+mod recent_reads;
 mod reflection;
 pub mod request_id;
 mod rest;

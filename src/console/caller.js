@@ -4,7 +4,7 @@ import { ApiError, callerOf, useToken } from './api.js';
 import { t } from './i18n.js';
 
 // Each includes the ones before it. Other roles only publish, or read without seeing who is online.
-const ORDER = ['VIEWER', 'READER', 'OPERATOR', 'EDITOR', 'ADMIN'];
+const ORDER = ['VIEWER', 'READER', 'SUPPORT', 'OPERATOR', 'EDITOR', 'ADMIN'];
 
 /** The token without its secret. */
 export let caller = null;
@@ -100,7 +100,12 @@ export const mayReadMessages = (spaceId) => has('READER', folderOf(spaceId));
 /** For the menu, which does not depend on the current page. */
 export const mayReadMessagesInAnyFolder = () => has('READER');
 /**
- * Commands, configs and alarms of single devices.
+ * Acknowledging and muting alarms, and the commands that the registry allows to support staff.
+ * @param {string} [spaceId]
+ */
+export const mayAssist = (spaceId) => has('SUPPORT', folderOf(spaceId));
+/**
+ * Any command, configs, and clearing alarms.
  * @param {string} [spaceId]
  */
 export const mayOperate = (spaceId) => has('OPERATOR', folderOf(spaceId));

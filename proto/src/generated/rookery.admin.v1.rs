@@ -44,8 +44,8 @@ pub struct Token {
 }
 /// Nested message and enum types in `Token`.
 pub mod token {
-    /// A set of permissions, either global or in one folder. Each of VIEWER, READER, OPERATOR, EDITOR and ADMIN
-    /// includes the roles before it.
+    /// A set of permissions, either global or in one folder. Each of VIEWER, READER, SUPPORT, OPERATOR, EDITOR and
+    /// ADMIN includes the roles before it.
     #[derive(
         Clone,
         Copy,
@@ -74,8 +74,12 @@ pub mod token {
         RegistryWriter = 6,
         /// As VIEWER, and can read messages, twins, commands, rollouts and traces.
         Reader = 7,
-        /// As READER, and can call devices, send and cancel their commands, and change their twins, one device at a time.
+        /// As SUPPORT, and can send any command, change twins and clear alarms.
         Operator = 8,
+        /// As READER, and can acknowledge and mute alarms, and call, send and cancel a registry's `support_commands`.
+        Support = 9,
+        /// Reads the audit log, and nothing else.
+        AuditReader = 10,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -93,6 +97,8 @@ pub mod token {
                 Self::RegistryWriter => "REGISTRY_WRITER",
                 Self::Reader => "READER",
                 Self::Operator => "OPERATOR",
+                Self::Support => "SUPPORT",
+                Self::AuditReader => "AUDIT_READER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -107,6 +113,8 @@ pub mod token {
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
                 "READER" => Some(Self::Reader),
                 "OPERATOR" => Some(Self::Operator),
+                "SUPPORT" => Some(Self::Support),
+                "AUDIT_READER" => Some(Self::AuditReader),
                 _ => None,
             }
         }
@@ -905,6 +913,12 @@ pub struct ListAuditRecordsRequest {
     /// `next_page_token` of the previous page; empty for the first.
     #[prost(string, tag = "9")]
     pub page_token: ::prost::alloc::string::String,
+    /// Omits the records of reads.
+    #[prost(bool, tag = "10")]
+    pub without_reads: bool,
+    /// Only records of these folders. If empty, all records that the caller may read.
+    #[prost(string, repeated, tag = "11")]
+    pub folder_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ListAuditRecordsRequest {
     const NAME: &'static str = "ListAuditRecordsRequest";
@@ -970,6 +984,7 @@ pub struct AuditRecord {
     pub node: ::prost::alloc::string::String,
     /// The number of rejected calls that were omitted from the log before this one. Similar rejections are logged once a
     /// minute. Each minute, at most 100 are logged for callers without a valid token, and 100 for other callers.
+    /// For a read, the number of equal reads that were merged into the previous record.
     #[prost(uint64, tag = "11")]
     pub left_out: u64,
     /// The resource's name at the time of the call; empty if unknown.
@@ -978,6 +993,12 @@ pub struct AuditRecord {
     /// The `x-request-id` response header.
     #[prost(string, tag = "13")]
     pub request_id: ::prost::alloc::string::String,
+    /// More about the call, as `key=value` pairs, such as a command's ID and subtopic. Never a payload.
+    #[prost(string, tag = "14")]
+    pub detail: ::prost::alloc::string::String,
+    /// Whether the call only read payloads.
+    #[prost(bool, tag = "15")]
+    pub read: bool,
     /// The person behind the token, if it comes from single sign-on.
     #[prost(message, optional, tag = "170")]
     pub person: ::core::option::Option<Person>,
@@ -1350,7 +1371,7 @@ pub mod audit_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Reads the audit log. Requires the ADMIN role.
+    /// Reads the audit log. Requires the global ADMIN role, or AUDIT_READER, which in a folder reads that folder's records.
     #[derive(Debug, Clone)]
     pub struct AuditServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1431,9 +1452,9 @@ pub mod audit_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists audit records, newest first. The log records denied calls, and all other calls except reads (Get, List,
-        /// Watch) and publishes. `FleetService.Apply` writes one record per changed object. Each node keeps up to 64 MiB of
-        /// records about the calls that it handled.
+        /// Lists audit records, newest first. The log records changes, denied calls, and responses that contain a payload or
+        /// are computed from one. `FleetService.Apply` writes one record per changed object. Each node keeps up to 64 MiB of
+        /// records about the calls that it handled, and another 64 MiB about reads.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListAuditRecordsRequest>,
@@ -1475,11 +1496,11 @@ pub mod audit_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Reads the audit log. Requires the ADMIN role.
+    /// Reads the audit log. Requires the global ADMIN role, or AUDIT_READER, which in a folder reads that folder's records.
     pub trait AuditService: Send + Sync + 'static {
-        /// Lists audit records, newest first. The log records denied calls, and all other calls except reads (Get, List,
-        /// Watch) and publishes. `FleetService.Apply` writes one record per changed object. Each node keeps up to 64 MiB of
-        /// records about the calls that it handled.
+        /// Lists audit records, newest first. The log records changes, denied calls, and responses that contain a payload or
+        /// are computed from one. `FleetService.Apply` writes one record per changed object. Each node keeps up to 64 MiB of
+        /// records about the calls that it handled, and another 64 MiB about reads.
         fn list(
             &self,
             request: Request<super::ListAuditRecordsRequest>,

@@ -131,8 +131,8 @@ pub mod issuer {
             ::prost::alloc::string::String,
             ::prost::alloc::string::String,
         >,
-        /// The role in all folders: `auditor`, `viewer`, `reader`, `operator`, `device-writer`, `registry-writer`, `editor`
-        /// or `admin`.
+        /// The role in all folders: `auditor`, `viewer`, `reader`, `support`, `operator`, `device-writer`,
+        /// `registry-writer`, `editor`, `audit-reader` or `admin`.
         #[prost(string, tag = "2")]
         pub role: ::prost::alloc::string::String,
         /// Folders, each with a role.

@@ -896,6 +896,9 @@ pub mod api_token {
         Reader = 7,
         /// From format 11 on.
         Operator = 8,
+        /// This value and the next exist from format 12 on.
+        Support = 9,
+        AuditReader = 10,
     }
     impl Role {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -913,6 +916,8 @@ pub mod api_token {
                 Self::RegistryWriter => "REGISTRY_WRITER",
                 Self::Reader => "READER",
                 Self::Operator => "OPERATOR",
+                Self::Support => "SUPPORT",
+                Self::AuditReader => "AUDIT_READER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -927,6 +932,8 @@ pub mod api_token {
                 "REGISTRY_WRITER" => Some(Self::RegistryWriter),
                 "READER" => Some(Self::Reader),
                 "OPERATOR" => Some(Self::Operator),
+                "SUPPORT" => Some(Self::Support),
+                "AUDIT_READER" => Some(Self::AuditReader),
                 _ => None,
             }
         }

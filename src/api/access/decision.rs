@@ -56,9 +56,7 @@ pub fn before_reading(token: &ApiToken, method: &Method) -> Result<Verdict, Acce
     }
     let has_grants = !token.grants.is_empty();
     match method.scope {
-        FolderScope::Handler if token.grants.iter().any(|grant| grant.role.allows(action)) => {
-            Ok(Verdict::Allowed)
-        }
+        FolderScope::Handler if token.grants.iter().any(|grant| grant.allows(action)) => Ok(Verdict::Allowed),
         FolderScope::Named | FolderScope::Filtered if has_grants || method.is_relaxed() => {
             Ok(Verdict::Depends(action))
         }
@@ -107,7 +105,12 @@ fn of_name(token: &ApiToken, action: ApiAction, name: &Name, catalog: &Catalog) 
 
 /// Builds the error message that names the missing role, and the folder if known.
 pub fn denied(token: &ApiToken, action: ApiAction, folder: Option<&FolderId>) -> String {
-    let (role, roles) = (action.role(), token.roles());
+    let role = match action {
+        // The role `support` suffices only for some commands.
+        ApiAction::Assist => "operator or support".to_owned(),
+        action => action.role().to_string(),
+    };
+    let roles = token.roles();
     match folder {
         Some(folder) => format!("this needs the role {role} in folder {folder} (the token has {roles})"),
         None if token.grants.is_empty() => {

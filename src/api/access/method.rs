@@ -56,6 +56,17 @@ pub enum FolderScope {
     Handler,
 }
 
+/// Which calls of a method the audit log records. It always records denied calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audited {
+    /// Also the calls whose handler reports that it has read payloads.
+    IfDenied,
+    /// Successful calls, because the response contains a payload or is computed from one.
+    AsRead,
+    /// All calls.
+    AsChange,
+}
+
 /// Why a specific call may need a weaker role than its method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Relaxation {
@@ -75,8 +86,8 @@ pub struct Method {
     pub needed: Needed,
     /// How per-folder roles apply.
     pub scope: FolderScope,
-    /// Whether all calls are audited, rather than only denied calls.
-    pub is_audited: bool,
+    /// Which calls are audited.
+    pub audited: Audited,
     /// Whether this is a unary method defined in `proto/`.
     pub is_unary: bool,
     /// The event type in the audit log.
@@ -119,7 +130,7 @@ impl Method {
         Self {
             needed,
             scope: FolderScope::Cluster,
-            is_audited: false,
+            audited: Audited::IfDenied,
             is_unary: false,
             event_type: format!("rookery.audit.{name}"),
             request: None,
@@ -131,9 +142,9 @@ impl Method {
         let (service, name) = (method.parent_service().full_name().to_owned(), method.name());
         let (needed, relaxation) = needed(&service, name, &method.input());
         let scope = match (service.as_str(), name) {
-            ("rookery.fleet.v1.FleetService", "Apply") | ("rookery.devices.v1.ImportService", "ParseCsv") => {
-                FolderScope::Handler
-            }
+            ("rookery.fleet.v1.FleetService", "Apply")
+            | ("rookery.devices.v1.ImportService", "ParseCsv")
+            | ("rookery.admin.v1.AuditService", "List") => FolderScope::Handler,
             ("rookery.admin.v1.UsageService", "Get") => FolderScope::Filtered,
             // Otherwise the administrator of a folder could raise its quotas.
             ("rookery.admin.v1.UsageService", _) => FolderScope::Cluster,
@@ -160,10 +171,15 @@ impl Method {
         };
         let is_change =
             !is_read(name) && !matches!(name, "Publish" | "ParseCsv") && needed != Needed::Nothing;
+        let audited = match needed {
+            Needed::Action(ApiAction::ReadMessages) => Audited::AsRead,
+            _ if is_change && !method.is_client_streaming() => Audited::AsChange,
+            _ => Audited::IfDenied,
+        };
         Self {
             needed,
             scope,
-            is_audited: is_change && !method.is_client_streaming(),
+            audited,
             is_unary: !method.is_client_streaming() && !method.is_server_streaming(),
             event_type: event_type(&service, name),
             request: Some(method.input()),
@@ -225,6 +241,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         )
         | ("yandex.cloud.iam.v1.IamTokenService", "Create") => Needed::Nothing,
         ("rookery.admin.v1.AccessService", _) | (LOGIN_SERVICE, "Logout") => Needed::Token,
+        ("rookery.admin.v1.AuditService", "List") => Needed::Action(ApiAction::ReadAudit),
         ("rookery.admin.v1.TokenService" | "rookery.admin.v1.AuditService", _)
         | ("rookery.identity.v1.IssuerService" | "rookery.identity.v1.AuthenticatorService", _)
         | ("rookery.devices.v1.AuthorityService", "Add" | "ClearRevocations" | "Link" | "LockOut") => {
@@ -239,8 +256,11 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.messages.v1.MessageService", "Publish") => {
             return (Needed::Action(ApiAction::Change), Relaxation::Publisher);
         }
+        ("rookery.devices.v1.AlarmService", "Acknowledge" | "Mute" | "Unmute") => {
+            Needed::Action(ApiAction::Assist)
+        }
         ("rookery.devices.v1.CommandService", "Call" | "Send" | "Cancel")
-        | ("rookery.devices.v1.AlarmService", "Acknowledge" | "Clear")
+        | ("rookery.devices.v1.AlarmService", "Clear")
         | ("rookery.devices.v1.TwinService", "Update" | "Resend") => Needed::Action(ApiAction::Operate),
         // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")

@@ -8,7 +8,7 @@
 //!
 //! The layer also waits until the local catalog is recent enough for the call ([`Consistency`]). So a token that
 //! another node just created is accepted, and one that was just revoked is rejected. Finally, the layer records the
-//! call's outcome in the audit log.
+//! call's outcome in the audit log ([`pending_audit`]).
 
 pub mod decision;
 #[cfg(test)]
@@ -16,6 +16,7 @@ pub(super) mod fixture;
 mod message;
 pub mod method;
 mod named;
+mod pending_audit;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -36,8 +37,9 @@ use tonic::{Code, Status};
 use tower::{Layer, Service};
 
 use self::decision::{AccessRefusal, Verdict};
-use self::method::{Method, Needed};
-use self::named::{identity_source_of, member_of, names_of, resource_of};
+use self::method::{Audited, Method, Needed};
+use self::named::{detail_of, identity_source_of, member_of, names_of, resource_of};
+use self::pending_audit::PendingAudit;
 use super::audit::{
     AffectedResource, AuditedCall, Auditor, DryRunResponse, FailedAfterChange, IdentifiedCaller,
 };
@@ -226,7 +228,7 @@ impl AccessGate {
         request: Request<Body>,
     ) -> Result<Request<Body>, Status> {
         let verdict = decision::before_reading(token, method);
-        let is_read = method.is_audited || matches!(verdict, Ok(Verdict::Depends(_)));
+        let is_read = method.audited != Audited::IfDenied || matches!(verdict, Ok(Verdict::Depends(_)));
         let Some(definition) = method.request.as_ref().filter(|_| is_read) else {
             return verdict.map(|_| request).map_err(Status::from);
         };
@@ -236,6 +238,7 @@ impl AccessGate {
         if let Some(message) = &message {
             let (names, catalog) = (names_of(message), self.tokens.catalog());
             let folder = names.iter().find_map(|name| name.folder(&catalog));
+            call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
             call.set_resource(&resource_of(message), &catalog);
             if let Some(member) = member_of(message) {
                 call.resource_name = format!("{}/{member}", call.resource_name);
@@ -243,7 +246,7 @@ impl AccessGate {
             if let Some(name) = identity_source_of(message) {
                 (call.resource_id, call.resource_name) = (name.clone(), name);
             }
-            call.folder_id = folder.map(|folder| folder.to_string()).unwrap_or_default();
+            call.detail = detail_of(message, &call.resource_id);
         }
         if let Verdict::Depends(action) = verdict? {
             let unreadable = || Status::invalid_argument("the request cannot be read");
@@ -284,43 +287,6 @@ fn bearer_secret(headers: &HeaderMap) -> Option<&[u8]> {
     usable.then_some(secret)
 }
 
-/// Audits a call when it ends. Also audits on drop, because a canceled call may still have made a change.
-struct PendingAudit<'a> {
-    auditor: &'a Auditor,
-    method: &'static Method,
-    call: AuditedCall,
-    identified: Option<IdentifiedCaller>,
-    has_ended: bool,
-}
-
-impl PendingAudit<'_> {
-    fn identified_token(&self) -> Option<&Arc<ApiToken>> {
-        self.identified.as_ref()?.0.get()
-    }
-
-    fn end(&mut self, outcome: Result<(), &Status>) {
-        self.has_ended = true;
-        let identified = self.identified_token().cloned();
-        let is_audited = self.method.is_audited || identified.is_some();
-        self.call.token = self.call.token.take().or(identified);
-        let is_refused =
-            |status: &Status| matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
-        if is_audited || outcome.is_err_and(is_refused) {
-            self.auditor.note(std::mem::take(&mut self.call), outcome);
-        } else if let Err(status) = outcome {
-            self.auditor.log_failure(&self.call, status);
-        }
-    }
-}
-
-impl Drop for PendingAudit<'_> {
-    fn drop(&mut self) {
-        if !self.has_ended && (self.call.token.is_some() || self.identified_token().is_some()) {
-            self.end(Err(&Status::cancelled("the caller did not wait for the response")));
-        }
-    }
-}
-
 impl<S, ResponseBody> Service<Request<Body>> for AccessCheck<S>
 where
     S: Service<Request<Body>, Response = Response<ResponseBody>, Error = Infallible>,
@@ -351,10 +317,12 @@ where
             if let Some(identified) = &identified {
                 request.extensions_mut().insert(identified.clone());
             }
-            let mut noted =
-                PendingAudit { auditor: &gate.auditor, method, call, identified, has_ended: false };
+            let mut noted = PendingAudit::new(&gate, method, call, identified);
             let response = match gate.admit(method, &mut noted.call, request).await {
-                Ok(request) => inner.call(request).await?,
+                Ok(mut request) => {
+                    request.extensions_mut().insert(noted.for_handler());
+                    inner.call(request).await?
+                }
                 Err(status) => status.into_http(),
             };
             let changed = response.extensions().get::<Status>().and_then(FailedAfterChange::of);
@@ -362,10 +330,7 @@ where
             if let Some(AffectedResource(id)) = response.extensions().get().or(changed.map(|it| &it.0)) {
                 noted.call.set_resource(id, &gate.tokens.catalog());
             }
-            if response.extensions().get::<DryRunResponse>().is_some() {
-                noted.has_ended = true;
-                return Ok(response);
-            }
+            noted.is_dry_run = response.extensions().get::<DryRunResponse>().is_some();
             let failed = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok);
             noted.end(failed.as_ref().map_or(Ok(()), Err));
             Ok(response)

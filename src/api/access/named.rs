@@ -180,6 +180,30 @@ pub fn identity_source_of(request: &DynamicMessage) -> Option<String> {
     name.as_str().map(shortened)
 }
 
+/// The fields of a request that say more exactly what it is about. None holds a payload or an expression.
+const DETAILS: [&str; 8] = [
+    "dry_run",
+    "without_passwords",
+    "command_id",
+    "device_id",
+    "publisher_id",
+    "client_id",
+    "subtopic",
+    "filter",
+];
+
+/// The `detail` of a request's audit record.
+pub fn detail_of(request: &DynamicMessage, resource_id: &str) -> String {
+    let pair = |name: &str| match &*request.get_field_by_name(name)? {
+        Value::String(text) if !text.is_empty() && text != resource_id => {
+            Some(format!("{name}={}", shortened(text)))
+        }
+        Value::Bool(true) => Some(format!("{name}=true")),
+        _ => None,
+    };
+    DETAILS.into_iter().filter_map(pair).collect::<Vec<_>>().join(" ")
+}
+
 fn shortened(text: &str) -> String {
     text.chars().take(ID_CHARACTERS_MAX).collect()
 }

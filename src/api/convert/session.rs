@@ -118,7 +118,7 @@ pub fn non_empty(text: &str) -> Option<SmolStr> {
 
 /// The folders in which a token allows an action; `None` for all folders.
 pub fn allowed_folders(token: &ApiToken, action: ApiAction) -> Option<FolderList> {
-    let grants = token.grants.iter().filter(|grant| grant.role.allows(action));
+    let grants = token.grants.iter().filter(|grant| grant.allows(action));
     (!token.allows(action))
         .then(|| FolderList { ids: grants.map(|grant| grant.folder_id.to_string()).collect() })
 }

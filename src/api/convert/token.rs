@@ -34,14 +34,16 @@ fn role(number: i32, field: &str) -> Result<Role, FieldViolation> {
         Ok(WireRole::Viewer) => Ok(Role::Viewer),
         Ok(WireRole::Reader) => Ok(Role::Reader),
         Ok(WireRole::Operator) => Ok(Role::Operator),
+        Ok(WireRole::Support) => Ok(Role::Support),
+        Ok(WireRole::AuditReader) => Ok(Role::AuditReader),
         Ok(WireRole::Editor) => Ok(Role::Editor),
         Ok(WireRole::Admin) => Ok(Role::Administrator),
         Ok(WireRole::Auditor) => Ok(Role::Auditor),
         Ok(WireRole::DeviceWriter) => Ok(Role::DeviceWriter),
         Ok(WireRole::RegistryWriter) => Ok(Role::RegistryWriter),
         Ok(WireRole::Unspecified) | Err(_) => {
-            let rule =
-                "must be VIEWER, READER, OPERATOR, EDITOR, ADMIN, AUDITOR, DEVICE_WRITER or REGISTRY_WRITER";
+            let rule = "must be VIEWER, READER, SUPPORT, OPERATOR, EDITOR, ADMIN, AUDITOR, AUDIT_READER, \
+                        DEVICE_WRITER or REGISTRY_WRITER";
             Err(FieldViolation::new(field, format!("{rule} (got {number})")))
         }
     }
@@ -52,6 +54,8 @@ fn role_to_pb(role: Role) -> WireRole {
         Role::Viewer => WireRole::Viewer,
         Role::Reader => WireRole::Reader,
         Role::Operator => WireRole::Operator,
+        Role::Support => WireRole::Support,
+        Role::AuditReader => WireRole::AuditReader,
         Role::Editor => WireRole::Editor,
         Role::Administrator => WireRole::Admin,
         Role::Auditor => WireRole::Auditor,

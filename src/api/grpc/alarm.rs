@@ -142,7 +142,15 @@ impl AlarmService for AlarmApi {
         let catalog = self.backend.catalog.view();
         let list = move || {
             let listing = AlarmListing::new(&catalog, &call.caller.token, &request)?;
-            listing.page(request.page_size, &request.page_token)
+            let page = listing.page(request.page_size, &request.page_token)?;
+            for alarm in page.alarms.iter().filter(|alarm| alarm.fields.is_some()) {
+                call.audit.read_payloads_of(if request.device_id.is_empty() {
+                    &alarm.registry_id
+                } else {
+                    &alarm.device_id
+                });
+            }
+            Ok::<_, ApiError>(page)
         };
         Ok(Response::new(run_blocking(list).await??))
     }

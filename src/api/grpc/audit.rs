@@ -9,14 +9,17 @@ use std::iter::once;
 
 use prost::Message as _;
 use rookery_engine::domain::catalog::Catalog;
-use rookery_engine::domain::id::TokenId;
+use rookery_engine::domain::id::{FolderId, TokenId};
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::admin::v1::{self as pb, audit_service_server::AuditService};
 use rookery_proto::rookery::node::v1::{answer, question};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, limit};
+use crate::api::access::decision::denied;
+use crate::api::convert::session::allowed_folders;
 use crate::api::convert::{nanoseconds, timestamp};
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};
@@ -68,7 +71,14 @@ impl AuditService for AuditApi {
         &self,
         request: Request<pb::ListAuditRecordsRequest>,
     ) -> Result<Response<pb::ListAuditRecordsResponse>, Status> {
-        let (_, request) = accept(request)?;
+        let (call, mut request) = accept(request)?;
+        request.folder_ids = readable_folders(&call.caller.token, request.folder_ids)?;
+        for text in [&mut request.subject_id, &mut request.resource_id, &mut request.request_id] {
+            // Blank text stays, because an empty filter would select every record.
+            if !text.trim().is_empty() {
+                *text = text.trim().to_owned();
+            }
+        }
         let mut page = AuditPage::new(request.clone()).map_err(ApiError::from)?;
         let catalog = self.backend.catalog.view();
         let finding = tokio::task::spawn_blocking(move || with_ids(&request, &catalog));
@@ -77,6 +87,18 @@ impl AuditService for AuditApi {
             page.add(self.ask(&requests, wanted).await, wanted);
         }
         Ok(Response::new(page.finish()))
+    }
+}
+
+/// The folders whose records the caller gets; empty for the whole log.
+fn readable_folders(token: &ApiToken, asked: Vec<String>) -> Result<Vec<String>, ApiError> {
+    let action = ApiAction::ReadAudit;
+    let Some(allowed) = allowed_folders(token, action) else { return Ok(asked) };
+    match asked.iter().find(|folder| !allowed.ids.contains(folder)) {
+        Some(folder) => Err(ApiError::Denied(denied(token, action, Some(&FolderId::new(folder.as_str()))))),
+        None if allowed.ids.is_empty() => Err(ApiError::Denied(denied(token, action, None))),
+        None if asked.is_empty() => Ok(allowed.ids),
+        None => Ok(asked),
     }
 }
 
@@ -170,7 +192,10 @@ impl AuditPage {
         self.silent_nodes.extend(found.silent_nodes);
         for (node, records) in found.responses {
             for record in records {
-                if Some(time_ns(&record)) > self.horizon_ns {
+                // A node of the previous release ignores `folder_ids`.
+                let folders = &self.request.folder_ids;
+                let is_selected = folders.is_empty() || folders.contains(&record.folder_id);
+                if is_selected && Some(time_ns(&record)) > self.horizon_ns {
                     let record = pb::AuditRecord { node: node.clone(), ..record };
                     let place = Some(SortKey::of(&record)).filter(|place| Some(*place) > self.after);
                     self.records.extend(place.map(|place| (place, record)));

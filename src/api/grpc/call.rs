@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 use crate::api::access::decision::denied;
 use crate::api::access::{CalledMethod, Caller, hash_secret};
 use crate::api::audit::{AffectedResource, Auditor};
+use crate::api::call_audit::CallAudit;
 use crate::api::consistency::deadline;
 use crate::api::convert;
 use crate::api::error::ApiError;
@@ -83,6 +84,8 @@ pub struct Call {
     idempotency_key: Option<IdempotencyKey>,
     /// The caller's gRPC timeout, if any.
     pub timeout: Option<Duration>,
+    /// Adds to the call's audit records.
+    pub audit: CallAudit,
     connection: Arc<ConnectionPlace>,
 }
 
@@ -114,8 +117,9 @@ pub fn accept_for<M: prost::Message + Name>(
     let has_generated_password = metadata.get("generated-password").is_some_and(|value| value == "true");
     let timeout = deadline(metadata.as_ref());
     let connection = peer::connection_place(&extensions);
+    let audit = extensions.get::<CallAudit>().cloned().unwrap_or_default();
     Ok((
-        Call { caller: caller.clone(), has_generated_password, idempotency_key, timeout, connection },
+        Call { caller: caller.clone(), has_generated_password, idempotency_key, timeout, audit, connection },
         message,
     ))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::clock;
+use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::messages::v1 as pb;
@@ -61,6 +62,11 @@ pub fn start(
         folder.is_some_and(|folder| token.allows_in(&folder, ApiAction::ReadMessages))
     };
     let permit = backend.admit_wait(call, WaitKind::Trace, space.filter(is_readable).as_ref())?;
+    if request.entity_id.is_empty() {
+        for folder in folders.iter().flat_map(|folders| &folders.ids) {
+            call.audit.read_payloads_in(&FolderId::new(folder.as_str()));
+        }
+    }
     let duration = match request.duration_s {
         0 => DEFAULT_DURATION,
         seconds => Duration::from_secs(seconds.unsigned_abs()),

@@ -70,6 +70,11 @@ impl OutputApi {
             let topic_warnings = names::filter_warnings(&catalog, &output.space, &keys.topics);
             let active_alarms = output.alarm.is_some().then(|| catalog.active_alarms(output) as u64);
             let problems = self.backend.outputs.alarm_problems(&catalog, output);
+            let status = statuses.get(output, is_editor);
+            // A target's error response may quote a payload.
+            if !status.ignored_names.is_empty() || (is_editor && !status.problem.is_empty()) {
+                call.audit.read_payloads_of(output.space.as_str());
+            }
             pb::Output {
                 space_id: output.space.as_str().to_owned(),
                 id: output.id.to_string(),
@@ -79,7 +84,7 @@ impl OutputApi {
                     topic_warnings,
                     active_alarms,
                     problems: problems.into_iter().map(alarm_rule_problem).collect(),
-                    ..statuses.get(output, is_editor)
+                    ..status
                 }),
                 ..keys
             }

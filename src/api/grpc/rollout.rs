@@ -180,6 +180,8 @@ impl RolloutService for RolloutApi {
             }
         };
         if is_dry_run {
+            // The counts are computed from twins.
+            call.audit.read_payloads_of(&registry);
             response.extensions_mut().insert(DryRunResponse);
         }
         Ok(response)

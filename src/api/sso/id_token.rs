@@ -15,13 +15,15 @@ use super::error::SsoError;
 const NAME_BYTES_MAX: usize = 255;
 
 /// Each role comes before the roles that it includes.
-const ROLES_BY_RANK: [Role; 8] = [
+const ROLES_BY_RANK: [Role; 10] = [
     Role::Administrator,
     Role::Editor,
     Role::Operator,
+    Role::Support,
     Role::Reader,
     Role::Viewer,
     Role::Auditor,
+    Role::AuditReader,
     Role::RegistryWriter,
     Role::DeviceWriter,
 ];
@@ -60,16 +62,11 @@ pub fn identify(claims: &Claims, issuer: &Issuer) -> Result<Person, SsoError> {
 /// The global roles, highest first, and the folder grants of all mappings that match.
 pub fn roles(claims: &Claims, mappings: &[RoleMapping]) -> (Vec<Role>, Vec<FolderGrant>) {
     let matching: Vec<_> = mappings.iter().filter(|it| claims.first_unmet(&it.require).is_none()).collect();
-    let mut global: Vec<_> =
-        ROLES_BY_RANK.into_iter().filter(|role| matching.iter().any(|it| it.role == Some(*role))).collect();
-    match global.first() {
-        Some(Role::Administrator | Role::Editor) => global.truncate(1),
-        Some(Role::Operator) => {
-            global.retain(|role| !matches!(role, Role::Reader | Role::Viewer | Role::Auditor))
+    let mut global: Vec<Role> = Vec::new();
+    for role in ROLES_BY_RANK {
+        if matching.iter().any(|it| it.role == Some(role)) && !global.iter().any(|it| it.includes(role)) {
+            global.push(role);
         }
-        Some(Role::Reader) => global.retain(|role| !matches!(role, Role::Viewer | Role::Auditor)),
-        Some(Role::Viewer) => global.retain(|role| *role != Role::Auditor),
-        _ => {}
     }
     let mut seen = HashSet::new();
     let grants = matching.iter().flat_map(|it| &it.grants).filter(|grant| seen.insert(*grant));

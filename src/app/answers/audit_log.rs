@@ -25,6 +25,8 @@ pub async fn list(
         request_id: request.request_id.clone(),
         event_type: request.event_type.clone(),
         only_failed: request.failed,
+        without_reads: request.without_reads,
+        folder_ids: request.folder_ids.clone(),
         limit: usize::try_from(request.limit).unwrap_or_default(),
     };
     let directory = log.directory().to_owned();
@@ -58,5 +60,7 @@ fn record(record: audit_log::AuditRecord) -> AuditRecord {
         left_out: record.left_out,
         resource_name: record.resource_name,
         request_id: record.request_id,
+        detail: record.detail,
+        read: record.is_read,
     }
 }

@@ -119,7 +119,9 @@ pub enum TokenRole {
     Viewer,
     /// Read-only access, including messages, twins, commands, rollouts and traces
     Reader,
-    /// As reader, and call, command or configure single devices
+    /// As reader, and acknowledge and mute alarms, and call or send a registry's --support-commands
+    Support,
+    /// As support, and send any command or config to single devices, and clear alarms
     Operator,
     /// Read, change and publish
     Editor,
@@ -127,6 +129,8 @@ pub enum TokenRole {
     Admin,
     /// Read registries, devices and brokers, but not their credentials or sessions
     Auditor,
+    /// Only read the audit log
+    AuditReader,
     /// Only publish on behalf of devices
     DeviceWriter,
     /// Only publish on behalf of registries

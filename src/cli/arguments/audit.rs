@@ -1,8 +1,8 @@
 //! `rookery audit`.
 
-use clap::Args;
+use clap::{ArgAction, Args};
 
-/// Show the audit log of changes and denied API calls
+/// Show the audit log of changes, denied API calls and reads of payloads
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example:\n  rookery audit --since 1d --subject contractor")]
 pub struct AuditArguments {
@@ -21,6 +21,10 @@ pub struct AuditArguments {
     /// Request ID, from the x-request-id response header
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
+    /// Include reads of payloads
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true")]
+    pub reads: bool,
     /// Number of most recent records to show
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,

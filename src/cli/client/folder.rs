@@ -48,7 +48,15 @@ impl Client {
         let role = self.caller().await?.token.as_ref().map(pb::Token::role);
         Ok(matches!(
             role,
-            Some(Role::Auditor | Role::Viewer | Role::Reader | Role::Operator | Role::Editor | Role::Admin)
+            Some(
+                Role::Auditor
+                    | Role::Viewer
+                    | Role::Reader
+                    | Role::Support
+                    | Role::Operator
+                    | Role::Editor
+                    | Role::Admin
+            )
         ))
     }
 

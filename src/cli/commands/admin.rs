@@ -4,6 +4,7 @@ use std::path::Path;
 
 use prost_reflect::DynamicMessage;
 use rookery_engine::input::{file, pem};
+use rookery_engine::store::Feature;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
@@ -46,6 +47,7 @@ impl CommandContext {
     pub async fn token(&mut self, command: &TokenCommand) -> Result<(), CliError> {
         match command {
             TokenCommand::Create { name, expires, roles } => {
+                self.require_roles(roles).await?;
                 let request = with_roles(json!({ "name": name.as_deref().unwrap_or_default() }), roles);
                 let answer = self.add_token("Create", request, *expires).await?;
                 self.print_token(&Value::from_message(&answer, self.format.spelling())?)
@@ -57,6 +59,7 @@ impl CommandContext {
                     "id": key.id, "name": name, "public_key": key.public_key,
                     "service_account_id": key.service_account_id,
                 });
+                self.require_roles(roles).await?;
                 let request = with_roles(request, roles);
                 let answer = self.add_token("AddKey", request, *expires).await?;
                 let answer = Value::from_message(&answer, self.format.spelling())?;
@@ -113,6 +116,15 @@ impl CommandContext {
             1 => Ok(ids.remove(0)),
             _ => Err(CliError::Ambiguous { kind: "token", name: text.to_owned(), ids }),
         }
+    }
+
+    /// A server of the previous release would only say that a number is not a role.
+    async fn require_roles(&mut self, roles: &RolesArguments) -> Result<(), CliError> {
+        let mut all = roles.role.into_iter().chain(roles.grants.iter().map(|grant| grant.role));
+        if all.any(|role| matches!(role, TokenRole::Support | TokenRole::AuditReader)) {
+            self.client.require_feature(Feature::SUPPORT_ROLES).await?;
+        }
+        Ok(())
     }
 
     /// Prints a new token and its secret as one object.
@@ -193,6 +205,8 @@ fn role_name(role: TokenRole) -> &'static str {
         TokenRole::Viewer => "VIEWER",
         TokenRole::Reader => "READER",
         TokenRole::Operator => "OPERATOR",
+        TokenRole::Support => "SUPPORT",
+        TokenRole::AuditReader => "AUDIT_READER",
         TokenRole::Editor => "EDITOR",
         TokenRole::Admin => "ADMIN",
         TokenRole::Auditor => "AUDITOR",

@@ -22,6 +22,7 @@ const COLUMNS: &[Column] = &[
     Column::new("RESOURCE", "resource_id").whole().place(1),
     Column::new("RESULT", "result").place(2),
     Column::new("NAME", "resource_name").place(3),
+    Column::new("DETAIL", "detail").only_if(|row| !row.text("detail").is_empty()).place(3),
     Column::new("ADDRESS", "address").place(3),
     Column::new("FOLDER", "folder_id").place(4),
     Column::new("NODE", "node").place(5),
@@ -30,7 +31,7 @@ const COLUMNS: &[Column] = &[
 impl CommandContext {
     /// Prints the audit log, newest record first.
     pub async fn audit(&mut self, arguments: &AuditArguments) -> Result<(), CliError> {
-        let mut request = json!({ "limit": arguments.limit });
+        let mut request = json!({ "limit": arguments.limit, "without_reads": !arguments.reads });
         for (field, flag, text) in
             [("since", "--since", &arguments.since), ("until", "--until", &arguments.until)]
         {

@@ -31,6 +31,10 @@ pub enum Role {
     Reader,
     /// A reader who can also send commands and configs to single devices.
     Operator,
+    /// A reader who can also acknowledge and mute alarms, and send the commands that a registry allows.
+    Support,
+    /// Reads the audit log, and nothing else.
+    AuditReader,
 }
 
 /// The permission that an API call requires.
@@ -42,7 +46,9 @@ pub enum ApiAction {
     Read,
     /// Reads payloads without consuming them: messages, twins, commands, rollouts and traces.
     ReadMessages,
-    /// Calls one device, or changes its commands or its twin.
+    /// Acknowledges and mutes alarms, and calls, sends and cancels the registry's `support_commands`.
+    Assist,
+    /// Calls one device, changes its commands or its twin, or clears its alarms.
     Operate,
     /// Publishes on behalf of a device.
     PublishAsDevice,
@@ -50,6 +56,8 @@ pub enum ApiAction {
     PublishAsRegistry,
     /// Changes registries, devices and brokers, exports password hashes, publishes on behalf of any entity.
     Change,
+    /// Reads the audit log.
+    ReadAudit,
     /// Changes sessions, nodes, the cluster and tokens.
     Administer,
 }
@@ -60,23 +68,45 @@ impl Role {
             Self::Auditor => matches!(action, ApiAction::Inspect),
             Self::Viewer => matches!(action, ApiAction::Inspect | ApiAction::Read),
             Self::Reader => matches!(action, ApiAction::Inspect | ApiAction::Read | ApiAction::ReadMessages),
-            Self::Operator => Self::Reader.allows(action) || matches!(action, ApiAction::Operate),
+            Self::Support => Self::Reader.allows(action) || matches!(action, ApiAction::Assist),
+            Self::Operator => Self::Support.allows(action) || matches!(action, ApiAction::Operate),
             Self::DeviceWriter => matches!(action, ApiAction::PublishAsDevice),
             Self::RegistryWriter => matches!(action, ApiAction::PublishAsRegistry),
-            Self::Editor => !matches!(action, ApiAction::Administer),
+            Self::Editor => !matches!(action, ApiAction::ReadAudit | ApiAction::Administer),
+            Self::AuditReader => matches!(action, ApiAction::ReadAudit),
             Self::Administrator => true,
         }
+    }
+
+    /// Whether this global role allows everything that `other` allows.
+    pub fn includes(self, other: Self) -> bool {
+        ApiAction::ALL.into_iter().all(|action| self.allows(action) || !other.allows(action))
     }
 }
 
 impl ApiAction {
+    const ALL: [Self; 10] = [
+        Self::Inspect,
+        Self::Read,
+        Self::ReadMessages,
+        Self::Assist,
+        Self::Operate,
+        Self::PublishAsDevice,
+        Self::PublishAsRegistry,
+        Self::Change,
+        Self::ReadAudit,
+        Self::Administer,
+    ];
+
     /// The least privileged role that allows this action.
     pub const fn role(self) -> Role {
         match self {
             Self::Inspect => Role::Auditor,
             Self::Read => Role::Viewer,
             Self::ReadMessages => Role::Reader,
+            Self::Assist => Role::Support,
             Self::Operate => Role::Operator,
+            Self::ReadAudit => Role::AuditReader,
             Self::PublishAsDevice => Role::DeviceWriter,
             Self::PublishAsRegistry => Role::RegistryWriter,
             Self::Change => Role::Editor,
@@ -91,7 +121,9 @@ impl fmt::Display for Role {
             Self::Auditor => "auditor",
             Self::Viewer => "viewer",
             Self::Reader => "reader",
+            Self::Support => "support",
             Self::Operator => "operator",
+            Self::AuditReader => "audit-reader",
             Self::DeviceWriter => "device-writer",
             Self::RegistryWriter => "registry-writer",
             Self::Editor => "editor",
@@ -106,6 +138,13 @@ pub struct FolderGrant {
     pub folder_id: FolderId,
     /// Applies to the folder's registries, their devices, and the folder's brokers.
     pub role: Role,
+}
+
+impl FolderGrant {
+    /// Whether the grant allows an action in its folder. A folder's administrator may not read the log that audits it.
+    pub fn allows(&self, action: ApiAction) -> bool {
+        self.role.allows(action) && (action != ApiAction::ReadAudit || self.role == Role::AuditReader)
+    }
 }
 
 /// How the holder of a token authenticates.
@@ -200,16 +239,16 @@ impl ApiToken {
 
     /// Whether the token allows an action in a folder.
     pub fn allows_in(&self, folder: &FolderId, action: ApiAction) -> bool {
-        self.allows(action) || self.roles_in(folder).any(|role| role.allows(action))
+        self.allows(action) || self.grants_in(folder).any(|grant| grant.allows(action))
     }
 
     /// Whether the token has any role in a folder. The contents of other folders are hidden from the caller.
     pub fn reaches(&self, folder: &FolderId) -> bool {
-        self.role.is_some() || self.roles_in(folder).next().is_some()
+        self.role.is_some() || self.grants_in(folder).next().is_some()
     }
 
-    fn roles_in(&self, folder: &FolderId) -> impl Iterator<Item = Role> {
-        self.grants.iter().filter(move |grant| grant.folder_id == *folder).map(|grant| grant.role)
+    fn grants_in(&self, folder: &FolderId) -> impl Iterator<Item = &FolderGrant> {
+        self.grants.iter().filter(move |grant| grant.folder_id == *folder)
     }
 
     /// Formats the roles for display, such as `viewer, editor in plant-a`.
@@ -258,16 +297,7 @@ impl fmt::Debug for ApiToken {
 mod tests {
     use super::*;
 
-    const ACTIONS: [ApiAction; 8] = [
-        ApiAction::Inspect,
-        ApiAction::Read,
-        ApiAction::ReadMessages,
-        ApiAction::Operate,
-        ApiAction::PublishAsDevice,
-        ApiAction::PublishAsRegistry,
-        ApiAction::Change,
-        ApiAction::Administer,
-    ];
+    const ACTIONS: [ApiAction; 10] = ApiAction::ALL;
 
     fn token(role: Option<Role>, grants: &[(&str, Role)]) -> ApiToken {
         let grant =
@@ -294,6 +324,18 @@ mod tests {
             assert!(Role::Administrator.allows(action), "{action:?}");
         }
         assert!(!Role::DeviceWriter.allows(ApiAction::Inspect), "who publishes reads nothing");
+    }
+
+    #[test]
+    fn only_audit_readers_and_global_administrators_read_the_audit_log() {
+        let folder = FolderId::new("a");
+        for role in ACTIONS.map(ApiAction::role) {
+            let reads = [token(Some(role), &[]), token(None, &[("a", role)])]
+                .map(|token| token.allows_in(&folder, ApiAction::ReadAudit));
+            let is_reader = role == Role::AuditReader;
+            assert_eq!(reads, [is_reader || role == Role::Administrator, is_reader], "{role}");
+            assert_eq!(Role::AuditReader.includes(role), is_reader, "{role}");
+        }
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! The audit log: this node's API calls that changed something or were rejected. Stored in a [`RecordLog`].
+//! The audit log: this node's API calls that changed something, were rejected or read payloads.
+//!
+//! Reads have their own [`RecordLog`], so that polling displaces no record of a change.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -57,12 +59,18 @@ pub struct AuditRecord {
     /// The error message of a failed call.
     #[serde(rename = "m", skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// The number of earlier rejected calls that were not recorded.
+    /// The number of earlier rejected calls, or of equal reads, that were not recorded.
     #[serde(rename = "l", skip_serializing_if = "is_zero")]
     pub left_out: u64,
     /// The request ID, as returned in the response.
     #[serde(rename = "q", skip_serializing_if = "String::is_empty")]
     pub request_id: String,
+    /// More about the call, as `key=value` pairs.
+    #[serde(rename = "d", skip_serializing_if = "String::is_empty")]
+    pub detail: String,
+    /// Whether the call only read payloads.
+    #[serde(rename = "v", skip_serializing_if = "is_zero")]
+    pub is_read: bool,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -85,6 +93,10 @@ pub struct AuditQuery {
     pub event_type: String,
     /// Whether calls that succeeded are left out.
     pub only_failed: bool,
+    /// Whether reads are left out.
+    pub without_reads: bool,
+    /// Matches any of these folders, in their exact case. If empty, also matches records without a folder.
+    pub folder_ids: Vec<String>,
     /// Maximum number of records: the newest are kept.
     pub limit: usize,
 }
@@ -105,6 +117,7 @@ impl AuditQuery {
             quoted[1..quoted.len() - 1].to_owned()
         };
         let mut texts: Vec<String> = names.into_iter().filter(|name| !name.is_empty()).map(encoded).collect();
+        texts.extend(self.folder_ids.first().filter(|_| self.folder_ids.len() == 1).map(encoded));
         texts.extend(self.only_failed.then(|| CODE_KEY.to_owned()));
         texts.extend((!self.event_type.is_empty()).then(|| self.event_type.clone()));
         texts.iter().map(|text| text.to_ascii_lowercase()).collect()
@@ -121,6 +134,7 @@ impl AuditQuery {
         fits(&self.subject_id, &caller)
             && fits(&self.resource_id, &[&record.resource_id, &record.resource_name, owner, member])
             && fits(&self.request_id, &[&record.request_id])
+            && (self.folder_ids.is_empty() || self.folder_ids.contains(&record.folder_id))
             && (!self.only_failed || record.code != 0)
             && record.event_type.to_ascii_lowercase().contains(&self.event_type.to_ascii_lowercase())
     }
@@ -139,7 +153,14 @@ impl BlockSummary for RecordTimes {
 }
 
 /// The log of a node; clones write to the same log.
-pub type AuditLog = RecordLog<AuditRecord, RecordTimes>;
+#[derive(Debug, Clone, Default)]
+pub struct AuditLog {
+    changes: AuditFiles,
+    reads: AuditFiles,
+}
+
+/// Records are boxed, because the writer's queue allocates all its slots in advance.
+type AuditFiles = RecordLog<Box<AuditRecord>, RecordTimes>;
 
 impl AuditLog {
     /// Opens and continues the log in a directory.
@@ -147,7 +168,38 @@ impl AuditLog {
     /// # Errors
     /// If the directory or the writer thread cannot be created.
     pub fn open(directory: &Path) -> io::Result<Self> {
-        Self::open_named(directory, "audit log", Some(SYNC_DELAY))
+        Ok(Self {
+            changes: RecordLog::open_named(directory, "audit log", Some(SYNC_DELAY))?,
+            reads: RecordLog::open_named(&directory.join("reads"), "read audit log", Some(SYNC_DELAY))?,
+        })
+    }
+
+    /// Empty if the log keeps nothing.
+    pub fn directory(&self) -> &Path {
+        self.changes.directory()
+    }
+
+    /// Hands a record to its writer.
+    pub fn write(&self, record: AuditRecord) {
+        let files = if record.is_read { &self.reads } else { &self.changes };
+        files.write(Box::new(record));
+    }
+
+    /// See [`RecordLog::flush`].
+    pub fn flush(&self) {
+        self.changes.flush();
+        self.reads.flush();
+    }
+
+    /// See [`RecordLog::reopen`].
+    pub fn reopen(&self) {
+        self.changes.reopen();
+        self.reads.reopen();
+    }
+
+    /// The number of records dropped since the log was opened.
+    pub fn lost(&self) -> u64 {
+        self.changes.lost() + self.reads.lost()
     }
 
     /// The records that a query asks for, oldest first. Blocks on disk. Orders by timestamp, so that time-based
@@ -156,6 +208,18 @@ impl AuditLog {
     /// # Errors
     /// If the files cannot be read.
     pub fn read(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
+        let mut found = self.changes.newest(query)?;
+        if !query.without_reads {
+            found.extend(self.reads.newest(query)?);
+            found.sort_by_key(|record| record.at_ns);
+            found.drain(..found.len().saturating_sub(query.limit));
+        }
+        Ok(found)
+    }
+}
+
+impl AuditFiles {
+    fn newest(&self, query: &AuditQuery) -> io::Result<Vec<AuditRecord>> {
         let texts = query.texts();
         let finders: Vec<_> = texts.iter().map(Finder::new).collect();
         let every_line = Finder::new("");
@@ -179,7 +243,7 @@ impl AuditLog {
                     && let Some(record) = Self::parse(line).filter(|record| query.selects(record))
                 {
                     place -= 1;
-                    found.insert((time, place), record);
+                    found.insert((time, place), *record);
                     if found.len() > query.limit {
                         found.pop_first();
                     }
@@ -225,6 +289,25 @@ mod tests {
         assert_eq!(found(&AuditQuery { resource_id: "r1".to_owned(), ..of_one }), all[..1]);
         assert_eq!(found(&AuditQuery { since_ns: 2, until_ns: Some(4), ..query.clone() }), all[1..3]);
         assert_eq!(found(&AuditQuery { limit: 1, ..query }), all[3..]);
+    }
+
+    #[test]
+    fn reads_have_their_own_files_and_are_listed_among_the_changes() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = AuditLog::open(directory.path()).unwrap();
+        for (at_ns, folder) in (1..).zip(["a", "a", "A", "b", "", "a"]) {
+            let (is_read, folder_id) = (at_ns % 2 == 0, folder.to_owned());
+            log.write(AuditRecord { at_ns, is_read, folder_id, ..AuditRecord::default() });
+        }
+        let times = |limit, without_reads, folders: &[&str]| -> Vec<u64> {
+            let folder_ids = folders.iter().map(ToString::to_string).collect();
+            let query = AuditQuery { limit, without_reads, folder_ids, ..AuditQuery::default() };
+            log.read(&query).unwrap().iter().map(|record| record.at_ns).collect()
+        };
+        assert_eq!(times(4, false, &[]), [3, 4, 5, 6]);
+        assert_eq!(times(2, true, &[]), [3, 5]);
+        assert_eq!(times(9, false, &["a"]), [1, 2, 6]);
+        assert_eq!(times(3, false, &["a", "b"]), [2, 4, 6]);
     }
 
     /// A search needed the exact case, and the name of an output's registry.

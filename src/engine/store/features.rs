@@ -48,6 +48,9 @@ impl Feature {
     /// One command creates a device and disables it.
     pub const DISABLED_CREATION: Self = Self::since(FORMAT_12, "devices that are created disabled");
 
+    /// Tokens and issuers with the role `support` or `audit-reader`.
+    pub const SUPPORT_ROLES: Self = Self::since(FORMAT_12, "the roles support and audit-reader");
+
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {
         Self { format, name }

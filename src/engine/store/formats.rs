@@ -7,8 +7,9 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::catalog::{Change, Command, OutputChange, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::{Change, Command, IdentityChange, OutputChange, UpdateBroker, UpdateRegistry};
 use crate::domain::output::OutputSizeLimit;
+use crate::domain::token::{FolderGrant, Role};
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
 const FORMAT_WAIT: Duration = Duration::from_secs(3);
@@ -16,7 +17,7 @@ const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
 const CHECKS: &[fn(&Command) -> Option<Feature>] =
-    &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation];
+    &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation, of_roles];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -70,6 +71,21 @@ impl CatalogHandle {
         }
         CHECKS.iter().filter_map(|check| check(command)).find(|feature| !feature.is_in(written))
     }
+}
+
+/// The previous release cannot decode these roles.
+fn of_roles(command: &Command) -> Option<Feature> {
+    let is_new = |role: Role| matches!(role, Role::Support | Role::AuditReader);
+    let grants_new = |grants: &[FolderGrant]| grants.iter().any(|grant| is_new(grant.role));
+    let has_new = match command {
+        Command::CreateToken(new) => new.token.global_roles().any(is_new) || grants_new(&new.token.grants),
+        Command::ChangeIdentity(IdentityChange::PutIssuer(issuer)) => {
+            let mut mappings = issuer.sso.iter().flat_map(|sso| &sso.roles);
+            mappings.any(|mapping| mapping.role.is_some_and(is_new) || grants_new(&mapping.grants))
+        }
+        _ => false,
+    };
+    has_new.then_some(Feature::SUPPORT_ROLES)
 }
 
 fn of_backups(command: &Command) -> Option<Feature> {

@@ -31,14 +31,16 @@ use super::endpoint;
 const LIST_ENTRIES_MAX: usize = 256;
 /// Every login requests these scopes.
 const STANDARD_SCOPES: [&str; 3] = ["openid", "profile", "email"];
-const ROLES: [Role; 8] = [
+const ROLES: [Role; 10] = [
     Role::Auditor,
     Role::Viewer,
     Role::Reader,
+    Role::Support,
     Role::Operator,
     Role::DeviceWriter,
     Role::RegistryWriter,
     Role::Editor,
+    Role::AuditReader,
     Role::Administrator,
 ];
 

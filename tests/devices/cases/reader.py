@@ -30,11 +30,11 @@ SECRET = "sesame-0123456789-open-0123456789-sesame"
 PAYLOAD = "confidential"
 ENDLESS_STREAMS = ("Follow", "Trace", "WatchEvents")
 
-# Every method, by service. `viewer`: viewers and readers may call it. `reader`: only readers may. `denied`: neither.
+# Every method, by service. Each follows the least role that may call it, or `denied` if it needs an editor or more.
 # `login`: the method handles credentials of its own, so both roles get the same error.
 TABLE = """
 rookery.admin.v1.AccessService viewer: GetCaller GetServerAuthority ListFolders ListResources
-rookery.admin.v1.AuditService denied: List
+rookery.admin.v1.AuditService audit-reader: List
 rookery.admin.v1.BackupService denied: Create Record
 rookery.admin.v1.ClusterService viewer: GetFleet GetRebalancePlan GetStatus ListMembers WatchEvents
     denied: PromoteMember RemoveMember SetLease TransferLeadership
@@ -49,13 +49,13 @@ rookery.admin.v1.SessionService viewer: Get List denied: Delete Kick
 rookery.admin.v1.SpaceService viewer: GetRoutes List
 rookery.admin.v1.TokenService denied: AddKey Create List Revoke
 rookery.admin.v1.UsageService viewer: Get denied: UpdateQuotas
-rookery.devices.v1.AlarmService viewer: List denied: Acknowledge Clear
+rookery.devices.v1.AlarmService viewer: List support: Acknowledge operator: Clear
 rookery.devices.v1.AuthorityService viewer: List denied: Add ClearRevocations Link LockOut Remove Revoke Unblock
-rookery.devices.v1.CommandService reader: Get List denied: Call Cancel Send
+rookery.devices.v1.CommandService reader: Get List operator: Call Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: DisableDevice EnableDevice
 rookery.devices.v1.ImportService denied: ParseCsv
 rookery.devices.v1.RolloutService reader: Get List ListDevices denied: Cancel Pause Resume Start
-rookery.devices.v1.TwinService reader: Get denied: Resend ResendInRegistry Update
+rookery.devices.v1.TwinService reader: Get operator: Resend Update denied: ResendInRegistry
 rookery.fleet.v1.FleetService reader: Export denied: Apply
 rookery.fleet.v1.HistoryService viewer: GetHistory
 rookery.fleet.v1.RetainedService viewer: GetRetained denied: SetRetained
@@ -269,10 +269,9 @@ def every_method(stage):
         expected = {
             "viewer": (OK, OK),
             "reader": (OK, PERMISSION_DENIED),
-            "denied": (PERMISSION_DENIED, PERMISSION_DENIED),
             "login": (code_of_viewer or "an error", code),
         }
-        same((name, code, code_of_viewer), (name, *expected[kind]))
+        same((name, code, code_of_viewer), (name, *expected.get(kind, (PERMISSION_DENIED, PERMISSION_DENIED))))
         for secret in (SECRET, PASSWORD, TOKEN, reader, viewer, *hashes):
             assert secret.encode() not in answer, name
         assert PAYLOAD.encode() not in answer_of_viewer, name

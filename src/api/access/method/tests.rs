@@ -1,4 +1,4 @@
-//! Checks, for every API method, which per-folder roles may call it.
+//! Checks, for every API method, which roles may call it, and how it is audited.
 
 use std::assert_matches;
 use std::collections::BTreeMap;
@@ -10,14 +10,17 @@ use super::*;
 use crate::api::access::decision::{AccessRefusal, Verdict, before_reading, of_request};
 use crate::api::access::fixture::{fleet, session_id, token};
 
-const ROLES: [Role; 7] = [
+const ROLES: [Role; 10] = [
     Role::Auditor,
     Role::Viewer,
     Role::Reader,
+    Role::Support,
+    Role::Operator,
     Role::DeviceWriter,
     Role::RegistryWriter,
     Role::Editor,
     Role::Administrator,
+    Role::AuditReader,
 ];
 
 /// Builds a request whose ID fields all refer to the fixture folder with this number.
@@ -53,122 +56,125 @@ fn outcome(token: &ApiToken, method: &Method, request: &DynamicMessage) -> Resul
 /// The roles in folder `own` that may call a method, as the initials of [`ROLES`]; `-` if there are none.
 fn reached_by(method: &Method) -> String {
     let reaches = |role: &Role| outcome(&token(None, &[("own", *role)]), method, &request(method, 1)).is_ok();
-    let letters = ["a", "v", "R", "d", "r", "E", "A"].into_iter().zip(ROLES);
+    let letters = ["a", "v", "R", "S", "O", "d", "r", "E", "A", "L"].into_iter().zip(ROLES);
     let found: String = letters.filter(|(_, role)| reaches(role)).map(|(letter, _)| letter).collect();
     if found.is_empty() { "-".to_owned() } else { found }
 }
 
-/// The expected methods of each service, grouped by role initials. `R` is reader, and `-` requires a global role.
+/// The expected methods of each service, grouped by role initials. `R` is reader, `L` is audit-reader, and `-`
+/// requires a global role.
 const REACHED: &str = "
 rookery.admin.v1.AccessService
-  avRdrEA: GetCaller GetServerAuthority ListFolders ListResources
+  avRSOdrEAL: GetCaller GetServerAuthority ListFolders ListResources
 rookery.admin.v1.AuditService
-  -: List
+  L: List
 rookery.admin.v1.BackupService
   -: Create Record
 rookery.admin.v1.ClusterService
   -: GetFleet GetRebalancePlan GetStatus ListMembers PromoteMember RemoveMember SetLease TransferLeadership WatchEvents
 rookery.admin.v1.ConnectionLogService
-  vREA: List
+  vRSOEA: List
 rookery.admin.v1.GroupService
-  vREA: Get List
+  vRSOEA: Get List
 rookery.admin.v1.LoginService
-  avRdrEA: FinishBrowserLogin FinishCliLogin ListProviders Logout StartBrowserLogin StartCliLogin
+  avRSOdrEAL: FinishBrowserLogin FinishCliLogin ListProviders Logout StartBrowserLogin StartCliLogin
 rookery.admin.v1.NodeService
   -: CreateSnapshot Drain Evacuate GetStatus SetLogFilter Shed Undrain
 rookery.admin.v1.PartitionService
   -: AcknowledgeLosses List Recover Verify
 rookery.admin.v1.QueueService
   A: Purge RemoveMessage
-  REA: Peek
-  vREA: List
+  RSOEA: Peek
+  vRSOEA: List
 rookery.admin.v1.SessionService
   A: Delete Kick
-  vREA: Get List
+  vRSOEA: Get List
 rookery.admin.v1.SpaceService
   -: List
-  vREA: GetRoutes
+  vRSOEA: GetRoutes
 rookery.admin.v1.TokenService
   -: AddKey Create List Revoke
 rookery.admin.v1.UsageService
   -: UpdateQuotas
-  vREA: Get
+  vRSOEA: Get
 rookery.devices.v1.AlarmService
-  EA: Acknowledge Clear
-  vREA: List
+  OEA: Clear
+  SOEA: Acknowledge
+  vRSOEA: List
 rookery.devices.v1.AuthorityService
   -: Add ClearRevocations Link LockOut
   EA: Remove Revoke Unblock
-  vREA: List
+  vRSOEA: List
 rookery.devices.v1.CommandService
-  EA: Call Cancel Send
-  REA: Get List
+  OEA: Call Cancel Send
+  RSOEA: Get List
 rookery.devices.v1.CredentialService
   EA: DisableDevice EnableDevice
-  vREA: ListCertificates
+  vRSOEA: ListCertificates
 rookery.devices.v1.ImportService
   EA: ParseCsv
 rookery.devices.v1.RolloutService
   EA: Cancel Pause Resume Start
-  REA: Get List ListDevices
+  RSOEA: Get List ListDevices
 rookery.devices.v1.TwinService
-  EA: Resend ResendInRegistry Update
-  REA: Get
+  EA: ResendInRegistry
+  OEA: Resend Update
+  RSOEA: Get
 rookery.fleet.v1.FleetService
   EA: Apply
-  REA: Export
+  RSOEA: Export
 rookery.fleet.v1.HistoryService
-  vREA: GetHistory
+  vRSOEA: GetHistory
 rookery.fleet.v1.RetainedService
   EA: SetRetained
-  vREA: GetRetained
+  vRSOEA: GetRetained
 rookery.fleet.v1.RuleService
   EA: SetRules
-  vREA: GetRights GetRules
+  vRSOEA: GetRights GetRules
 rookery.fleet.v1.SettingsService
   EA: UpdateSettings
-  vREA: GetSettings
+  vRSOEA: GetSettings
 rookery.fleet.v1.StatusService
   -: ListBacklogs ListRefusedClients
-  vREA: GetBackendStatus GetDeviceCounts GetDeviceStatus ListDevices ListWarnings
+  vRSOEA: GetBackendStatus GetDeviceCounts GetDeviceStatus ListDevices ListWarnings
 rookery.identity.v1.AuthenticatorService
   -: Delete Get List Put Test
 rookery.identity.v1.IssuerService
   -: Delete Get List Put Test
 rookery.messages.v1.MessageService
   EA: DeleteStored
-  REA: Follow ReadStored Trace
+  RSOEA: Follow ReadStored Trace
   dEA: Publish
 rookery.outputs.v1.OutputService
   EA: Delete DeleteDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft
-  REA: ListDeadLetters
-  vREA: Get List
+  RSOEA: ListDeadLetters
+  vRSOEA: Get List
 yandex.cloud.endpoint.ApiEndpointService
-  avRdrEA: Get List
+  avRSOdrEAL: Get List
 yandex.cloud.iam.v1.IamTokenService
-  avRdrEA: Create
+  avRSOdrEAL: Create
 yandex.cloud.iot.broker.v1.BrokerDataService
   EA: Publish
 yandex.cloud.iot.broker.v1.BrokerService
   EA: AddCertificate AddPassword Create Delete DeleteCertificate DeletePassword Update
-  avREA: Get List ListOperations
-  vREA: ListCertificates ListPasswords
+  avRSOEA: Get List ListOperations
+  vRSOEA: ListCertificates ListPasswords
 yandex.cloud.iot.devices.v1.DeviceDataService
   dEA: Publish
 yandex.cloud.iot.devices.v1.DeviceService
   EA: AddCertificate AddPassword Create Delete DeleteCertificate DeletePassword Update
-  avREA: Get GetByName List ListOperations
-  vREA: ListCertificates ListPasswords
+  avRSOEA: Get GetByName List ListOperations
+  vRSOEA: ListCertificates ListPasswords
 yandex.cloud.iot.devices.v1.RegistryDataService
   rEA: Publish
 yandex.cloud.iot.devices.v1.RegistryService
   EA: AddCertificate AddDataStreamExport AddPassword Create Delete DeleteCertificate DeleteDataStreamExport
       DeletePassword Disable Enable Update
-  avREA: Get GetByName List ListDeviceTopicAliases ListOperations
-  vREA: ListCertificates ListDataStreamExports ListPasswords
+  avRSOEA: Get GetByName List ListDeviceTopicAliases ListOperations
+  vRSOEA: ListCertificates ListDataStreamExports ListPasswords
 yandex.cloud.operation.OperationService
   EA: Cancel
-  avREA: Get
+  avRSOEA: Get
 ";
 
 #[test]
@@ -187,6 +193,53 @@ fn every_method_allows_the_expected_folder_roles() {
     });
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(words(&lines.collect::<Vec<_>>().join(" ")), words(REACHED));
+}
+
+/// The methods whose every response is audited as a read. Handlers report the reads of other methods.
+const AUDITED_READS: &str = "
+CommandService.Get CommandService.List
+FleetService.Export
+MessageService.Follow MessageService.ReadStored MessageService.Trace
+OutputService.ListDeadLetters
+QueueService.Peek
+RolloutService.Get RolloutService.List RolloutService.ListDevices
+TwinService.Get
+";
+
+#[test]
+fn what_a_viewer_may_not_call_is_audited_unless_it_publishes_or_has_no_payload() {
+    let (mut reads, mut unaudited) = (Vec::new(), Vec::new());
+    let viewer = token(Some(Role::Viewer), &[]);
+    for (path, method) in METHODS.iter().filter(|(path, _)| !path.starts_with("/rookery.cluster.")) {
+        let name = path.rsplit('.').next().expect("a path has a package").replace('/', ".");
+        match method.audited {
+            Audited::AsRead => reads.push(name),
+            Audited::IfDenied if outcome(&viewer, method, &request(method, 1)).is_err() => {
+                unaudited.push(name)
+            }
+            Audited::IfDenied | Audited::AsChange => {}
+        }
+    }
+    reads.sort();
+    assert_eq!(reads, AUDITED_READS.split_whitespace().collect::<Vec<_>>());
+    unaudited.retain(|name| !name.ends_with(".Publish"));
+    unaudited.sort();
+    // `Apply` writes its own records.
+    let expected = "AuditService.List AuthenticatorService.Get AuthenticatorService.List FleetService.Apply \
+                    ImportService.ParseCsv IssuerService.Get IssuerService.List TokenService.List";
+    assert_eq!(unaudited.join(" "), expected);
+}
+
+#[test]
+fn a_global_role_allows_what_it_allows_in_a_folder_and_support_and_audit_readers_no_more() {
+    for (path, method) in METHODS.iter() {
+        let allows = |token: ApiToken| outcome(&token, method, &request(method, 1)).is_ok();
+        let globally = |role| allows(token(Some(role), &[]));
+        let in_folder = |role| allows(token(None, &[("own", role)]));
+        assert!(ROLES.into_iter().all(|role| globally(role) || !in_folder(role)), "{path}");
+        assert_eq!(globally(Role::Support), globally(Role::Reader) || in_folder(Role::Support), "{path}");
+        assert_eq!(globally(Role::AuditReader), in_folder(Role::AuditReader), "{path}");
+    }
 }
 
 #[test]

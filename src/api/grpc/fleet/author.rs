@@ -141,7 +141,7 @@ impl Author {
             resource_name: name.to_owned(),
             request_id: self.request_id.clone(),
             folder_id: folder.map(ToString::to_string).unwrap_or_default(),
-            has_changed: false,
+            ..AuditedCall::default()
         };
         self.auditor.keep(call, outcome);
     }

@@ -20,7 +20,7 @@ use super::events::{DiagnosedIdentity, anonymous_login_at, log_begins_at, reason
 use super::scan::on_own_thread;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::grpc::call::Backend;
+use crate::api::grpc::call::{Backend, Call};
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::alarms::with_alarms;
@@ -49,14 +49,17 @@ const REBOOT_LOOP_ATTEMPTS: u32 = 3;
 pub async fn status(
     backend: &Backend,
     request: &pb::GetDeviceStatusRequest,
-    reader: &ApiToken,
+    call: &Call,
     permits: &Arc<Semaphore>,
 ) -> Result<pb::DeviceStatus, Status> {
     if backend.catalog.read(|catalog| catalog.device(&request.device_id).is_none()) {
         // The access layer caught up only on a best-effort basis, so a new device may still be missing.
         backend.catalog.catch_up(None).await.map_err(ApiError::from)?;
     }
-    let rollouts = rollouts_of(backend, &request.device_id, reader, permits).await?;
+    let rollouts = rollouts_of(backend, &request.device_id, &call.caller.token, permits).await?;
+    if !rollouts.is_empty() {
+        call.audit.read_payloads_of(&request.device_id);
+    }
     match inquire(backend, request, &rollouts).await? {
         // A device that disconnects during the inquiry has no session and no logged disconnect, as if its node had
         // failed. The second inquiry finds the disconnect.

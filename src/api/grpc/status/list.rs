@@ -17,6 +17,7 @@ use super::cursor::{DeviceCursor, SearchTotals};
 use super::order::DeviceOrder;
 use super::scan::{COUNTED_MAX, Scan};
 use super::time_limit::{ScanTimeLimit, UntilDeadline};
+use crate::api::call_audit::CallAudit;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::page_token::decode_token;
@@ -30,6 +31,8 @@ pub struct DeviceListing {
     pub request: pb::ListDeviceSummariesRequest,
     /// The caller's token, which determines the visible folders.
     pub reader: Arc<ApiToken>,
+    /// Records a search that reads payloads.
+    pub audit: CallAudit,
     /// A snapshot of the catalog.
     pub catalog: Catalog,
     /// Whether the node is not serving, in which case presence is unknown.
@@ -302,7 +305,7 @@ impl DeviceListing {
 
     fn scan(&self) -> Result<Scan<'_>, Status> {
         let scan = Scan::new(&self.request, &self.catalog)?;
-        scan.check(&self.reader, &self.request.registry_id)?;
+        scan.check(&self.reader, &self.request.registry_id, &self.audit)?;
         if self.is_stale && scan.reads_presence() {
             return Err(Status::unavailable(
                 "this node is not serving, so online status and last reports are unknown",

@@ -63,7 +63,14 @@ fn page(catalog: &Catalog, request: SearchRequest, timeout: Option<Duration>) ->
         let _normal = rookery_thresholds::select_on_this_thread(false);
         ScanTimeLimit::of_call(timeout)
     };
-    let listing = DeviceListing { request, reader, catalog: catalog.clone(), is_stale: false, time_limit };
+    let listing = DeviceListing {
+        request,
+        reader,
+        audit: Default::default(),
+        catalog: catalog.clone(),
+        is_stale: false,
+        time_limit,
+    };
     listing.answer(|| Arc::new(DeviceDirectory::new(catalog))).unwrap()
 }
 

@@ -73,7 +73,14 @@ impl StatusService for StatusApi {
             (self.backend.catalog.view(), self.backend.operators.stale_since().is_some());
         let time_limit = ScanTimeLimit::of_call(call.timeout);
         let (listing, known) = (
-            DeviceListing { request, reader: call.caller.token, catalog, is_stale, time_limit },
+            DeviceListing {
+                request,
+                reader: call.caller.token,
+                audit: call.audit,
+                catalog,
+                is_stale,
+                time_limit,
+            },
             Arc::clone(&self.directory),
         );
         let runtime = tokio::runtime::Handle::current();
@@ -107,7 +114,7 @@ impl StatusService for StatusApi {
         request: Request<pb::GetDeviceStatusRequest>,
     ) -> Result<Response<pb::DeviceStatus>, Status> {
         let (call, request) = accept(request)?;
-        device::status(&self.backend, &request, &call.caller.token, &self.inquiries).await.map(Response::new)
+        device::status(&self.backend, &request, &call, &self.inquiries).await.map(Response::new)
     }
 
     async fn get_backend_status(

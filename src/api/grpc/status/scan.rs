@@ -18,6 +18,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use crate::api::access::decision::denied;
+use crate::api::call_audit::CallAudit;
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;
 use crate::fleet::device_variables;
@@ -110,8 +111,8 @@ impl<'a> Scan<'a> {
     }
 
     /// Reading twins or rollouts requires the reader role for every searched registry. Silently skipping the other
-    /// registries would produce partial counts that look complete.
-    pub fn check(&self, token: &ApiToken, registry_id: &str) -> Result<(), ApiError> {
+    /// registries would produce partial counts that look complete. Such a search is audited.
+    pub fn check(&self, token: &ApiToken, registry_id: &str, audit: &CallAudit) -> Result<(), ApiError> {
         if !TWIN_VARIABLES.into_iter().any(|it| self.reads(it))
             && self.expressions().all(|it| it.parts.is_empty() && it.rollouts.is_empty())
         {
@@ -122,15 +123,18 @@ impl<'a> Scan<'a> {
             .catalog
             .all_registries()
             .filter(|it| registry_id.is_empty() || it.id.as_str() == registry_id);
-        let mut folders =
-            searched.map(|it| &it.attributes.folder_id).filter(|it| token.allows_in(it, ApiAction::Read));
-        match folders.find(|folder| !token.allows_in(folder, ApiAction::ReadMessages)) {
-            Some(folder) => Err(ApiError::Denied(format!(
-                "searching by {what}: {}",
-                denied(token, ApiAction::ReadMessages, Some(folder))
-            ))),
-            None => Ok(()),
+        let folders = searched.map(|it| &it.attributes.folder_id);
+        for folder in folders.filter(|it| token.allows_in(it, ApiAction::Read)) {
+            if !token.allows_in(folder, ApiAction::ReadMessages) {
+                let reason = denied(token, ApiAction::ReadMessages, Some(folder));
+                return Err(ApiError::Denied(format!("searching by {what}: {reason}")));
+            }
+            match registry_id {
+                "" => audit.read_payloads_in(folder),
+                id => audit.read_payloads_of(id),
+            }
         }
+        Ok(())
     }
 
     /// Whether a device matches. Counts the device's `count_by` value or its error.

@@ -81,7 +81,7 @@ fn query(caller: &ApiToken, request: &pb::ListWarningsRequest) -> AskWarnings {
     if !request.folder_id.is_empty() {
         return AskWarnings { all_folders: false, folder_ids: vec![request.folder_id.clone()], cases_max };
     }
-    let readable = caller.grants.iter().filter(|grant| grant.role.allows(ApiAction::Read));
+    let readable = caller.grants.iter().filter(|grant| grant.allows(ApiAction::Read));
     AskWarnings {
         all_folders: caller.allows(ApiAction::Read),
         folder_ids: readable.map(|grant| grant.folder_id.to_string()).collect(),
