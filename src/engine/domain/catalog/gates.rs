@@ -170,6 +170,9 @@ impl Gate {
     /// A deleted password also leaves a tombstone for its hash.
     /// Before: only for its name, which a later password could use and lose by a prune.
     pub const HASH_TOMBSTONES: Self = Self::since(12);
+    /// No certificate is restorable after the operation that removes it.
+    /// Before: it was, if that operation displaced an earlier prune of it from the history.
+    pub const REMOVAL_ENDS_RESTORABLE: Self = Self::since(12);
     /// CAs, issuers and authenticators admit no device or certificate that was deleted before the registry had them.
     /// Before: only later deletions blocked a name or a certificate.
     pub const PROVISIONING_READS_TOMBSTONES: Self = Self::since(12);

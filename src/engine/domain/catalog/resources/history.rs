@@ -81,6 +81,12 @@ impl Catalog {
         let operation = Arc::new(operation);
         self.make_room_for_operation(operation.metadata.entity_id());
         self.operations.insert(&operation);
+        // An operation that has just left the history was taken for the latest removal of its certificates.
+        if let Some(removal) =
+            operation.response.removal().filter(|_| self.has(Gate::REMOVAL_ENDS_RESTORABLE))
+        {
+            removal.certificates.iter().for_each(|digest| self.restorable.remove(digest));
+        }
         self.record_teardown(&operation);
         operation
     }

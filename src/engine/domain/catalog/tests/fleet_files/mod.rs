@@ -101,6 +101,8 @@ struct Model {
     contested: BTreeSet<ModelKey>,
     /// The values of the credentials that were deleted outside.
     deleted: BTreeSet<String>,
+    /// The values of pruned passwords, each with whether a day has passed since.
+    pruned: BTreeMap<String, bool>,
     /// The number of outside changes, and that number when the export was made.
     changes: (u64, u64),
     /// Whether every device was created by the file that lists it.
@@ -120,6 +122,7 @@ impl Model {
             outside: BTreeMap::new(),
             contested: BTreeSet::new(),
             deleted: BTreeSet::new(),
+            pruned: BTreeMap::new(),
             changes: (0, 0),
             has_own_devices: !starts_in_old_format,
         };
@@ -171,7 +174,10 @@ impl Model {
             Step::Commute => {}
             Step::Rename(file) => self.files[file].name.push('+'),
             Step::Export => (self.files[2], self.changes.1) = (self.cluster.export(), self.changes.0),
-            Step::Wait { hours } => self.cluster.wait(hours),
+            Step::Wait { hours } => {
+                self.cluster.wait(hours);
+                self.pruned.values_mut().for_each(|is_late| *is_late = true);
+            }
             Step::Reload => self.cluster.reload(),
             Step::SwitchFormat => self.cluster.switch_format(),
         }
@@ -201,13 +207,14 @@ impl Model {
 
     /// Applies a file without a flag that allows anything, and checks every property of a single run.
     fn apply(&mut self, file: &ModelFile, flags: &ApplyFlags) -> ModelReport {
-        let ids = self.cluster.ids.clone();
+        let (ids, before) = (self.cluster.ids.clone(), self.cluster.values());
         let report = self.cluster.apply(file, flags);
         if let (Some(edit), Some((earlier, later))) = (flags.race, &report.race) {
             self.note_outside(edit, earlier, later);
         }
         let after = self.cluster.values();
         self.forget_replaced(file, &ids, &after);
+        self.check_pruned(file, &before, &after);
         let agrees = |key: ModelKey| {
             key.1 != "disabled"
                 && report.applied.contains(&key.0)
@@ -224,7 +231,11 @@ impl Model {
             let is_deletion = is_item && old.is_none();
             let is_seen =
                 file.seen.is_some() && number <= self.changes.1 && key.1 != "disabled" && !is_deletion;
-            let is_unlisted = is_item && !file.values.contains_key(&key);
+            let other_rule = (0, if key.1 == "rule x" { "rule y" } else { "rule x" });
+            let may_be_replacement = key.1.starts_with("rule")
+                && file.values.contains_key(&other_rule)
+                && report.skipped.contains(&other_rule);
+            let is_unlisted = is_item && !file.values.contains_key(&key) && !may_be_replacement;
             // A generated password never has the value of a deleted one, and a restored one has that of its file.
             let is_new_value = key.1.starts_with("password") && (file.seen.is_none() || !is_deletion);
             assert!(
@@ -248,6 +259,19 @@ impl Model {
             );
         }
         report
+    }
+
+    /// A day after a prune, a generated password may be that of a stolen device's replacement.
+    fn check_pruned(&mut self, file: &ModelFile, before: &ModelValues, after: &ModelValues) {
+        let passwords = |values: &ModelValues| -> BTreeSet<String> {
+            values.iter().filter(|(key, _)| key.1.starts_with("password")).map(|it| it.1.clone()).collect()
+        };
+        let (before, after) = (passwords(before), passwords(after));
+        for value in after.difference(&before) {
+            let is_late = self.pruned.remove(value) == Some(true);
+            assert!(!is_late || file.seen.is_some(), "the pruned password {value} is back");
+        }
+        self.pruned.extend(before.difference(&after).map(|value| (value.clone(), false)));
     }
 
     /// A device with a new ID has no past. Only new credentials may replace a deleted one.
@@ -335,6 +359,21 @@ impl Model {
         self.deleted.retain(|value| after.values().all(|it| it != value));
         self.outside.retain(|key, _| !resolves.contains(&key.0));
     }
+}
+
+/// The deletion displaced the earlier prune from the history, which made the certificate look as if it was only pruned.
+#[test]
+fn a_deletion_holds_a_month_after_a_reverted_prune() {
+    let mut model = Model::new(false, &[((0, "CA"), Some("1")), ((4, "certificate 1"), Some("1"))]);
+    for step in [
+        Step::Revert(1, vec![((4, ""), None)]),
+        Step::Wait { hours: 31 * 24 },
+        Step::Outside(((4, ""), None)),
+        Step::Apply { file: 1, prunes: false, race: None, stop: None },
+    ] {
+        model.step(&step);
+    }
+    assert!(!model.cluster.values().contains_key(&(4, "")));
 }
 
 proptest! {
