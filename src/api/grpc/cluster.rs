@@ -36,8 +36,8 @@ impl ClusterApi {
     }
 
     /// Fetches a member's status, or marks the member as unreachable.
-    async fn status_of(&self, member: &ClusterMember) -> pb::NodeStatus {
-        let question = question::Question::Details(Details {});
+    async fn status_of(&self, member: &ClusterMember, state_hash_max_age_s: u32) -> pb::NodeStatus {
+        let question = question::Question::Details(Details { state_hash_max_age_s });
         let known = pb::NodeStatus {
             name: member.name.clone(),
             id: member.node_id,
@@ -122,10 +122,10 @@ impl ClusterService for ClusterApi {
         &self,
         request: Request<pb::GetClusterStatusRequest>,
     ) -> Result<Response<pb::ClusterStatus>, Status> {
-        accept(request)?;
+        let (_, request) = accept(request)?;
         let overview = self.backend.operators.overview();
         let committed = self.backend.catalog.view().applied_index();
-        let asked = overview.members.iter().map(|member| self.status_of(member));
+        let asked = overview.members.iter().map(|member| self.status_of(member, request.state_hash_max_age_s));
         let mut nodes = join_all(asked).await;
         problems::complete(&mut nodes, committed);
         let furthest = nodes.iter().map(|node| node.log_index).max().unwrap_or_default();
@@ -162,7 +162,8 @@ impl ClusterService for ClusterApi {
     ) -> Result<Response<pb::RebalancePlan>, Status> {
         let (_, request) = accept(request)?;
         let overview = self.backend.operators.overview();
-        let nodes = join_all(overview.members.iter().map(|member| self.status_of(member))).await;
+        // The plan needs no state hashes.
+        let nodes = join_all(overview.members.iter().map(|member| self.status_of(member, u32::MAX))).await;
         let (catalog, tolerance) = (self.backend.catalog.view(), request.tolerance_percent.unsigned_abs());
         run_blocking(move || rebalance::plan(&nodes, tolerance, &catalog)).await.map(Response::new)
     }

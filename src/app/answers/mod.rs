@@ -173,7 +173,7 @@ impl NodeAnswers {
 
     async fn decide(&self, question: question::Question) -> Result<answer::Answer, Status> {
         Ok(match question {
-            question::Question::Details(_) => answer::Answer::Details(self.details().await),
+            question::Question::Details(asked) => answer::Answer::Details(self.details(asked.state_hash_max_age_s).await),
             question::Question::Clock(_) => answer::Answer::Clock(self.conditions.time.read()),
             question::Question::Drain(request) => {
                 self.conditions.drain.log_note(&request.note);
@@ -342,8 +342,8 @@ impl NodeAnswers {
         }
     }
 
-    async fn details(&self) -> NodeDetails {
-        let latest = self.environment.catalog.state_hash().await;
+    async fn details(&self, hash_max_age_s: u32) -> NodeDetails {
+        let latest = self.environment.catalog.state_hash(Duration::from_secs(hash_max_age_s.into())).await;
         let state_hash = latest.map(|it| StateHash { hash: hex::encode(&it.hash), index: it.index });
         let status = self.store.current_status();
         let lease = self.store.lease();

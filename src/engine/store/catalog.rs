@@ -174,11 +174,11 @@ impl CatalogHandle {
         self.replica().between_entries(read)
     }
 
-    /// The latest state hash; `None` until the first one is computed. The hash of a small catalog is current, unless
-    /// another call is computing it. A large catalog is hashed only at intervals.
-    pub async fn state_hash(&self) -> Option<IndexedHash> {
+    /// The latest state hash; `None` until the first one is computed. The hash of a small catalog is at most
+    /// `max_age` old, unless another call is computing it. A large catalog is hashed only at intervals.
+    pub async fn state_hash(&self, max_age: Duration) -> Option<IndexedHash> {
         let hasher = &self.replica().hasher;
-        if self.read(|catalog| hasher.is_due_on_request(catalog)) {
+        if self.read(|catalog| hasher.is_due_on_request(catalog, max_age)) {
             let _is_late = tokio::time::timeout(HASH_WAIT_MAX, hasher.start(self.comparable_view())).await;
         }
         hasher.latest()

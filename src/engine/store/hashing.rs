@@ -7,12 +7,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
 use super::wire;
+use crate::clock;
 use crate::domain::catalog::{Catalog, Record};
 
 const LOG_TARGET: &str = "rookery::store::hashing";
@@ -34,7 +36,8 @@ pub struct IndexedHash {
 /// Computes one state hash at a time, and keeps the latest.
 #[derive(Default)]
 pub(super) struct StateHasher {
-    latest: Mutex<Option<IndexedHash>>,
+    /// With the time at which its computation began.
+    latest: Mutex<Option<(IndexedHash, Instant)>>,
     is_running: AtomicBool,
 }
 
@@ -49,13 +52,17 @@ impl Drop for Running {
 
 impl StateHasher {
     pub(super) fn latest(&self) -> Option<IndexedHash> {
-        *self.latest.lock()
+        self.latest.lock().map(|(hash, _)| hash)
     }
 
-    /// Whether a request should start a computation. A large catalog is hashed once, so that there is a value to show.
-    pub(super) fn is_due_on_request(&self, catalog: &Catalog) -> bool {
-        self.latest().is_none_or(|it| {
-            it.index != catalog.applied_index() && catalog.record_weight() <= SMALL_WEIGHT_MAX
+    /// Whether a request that accepts a hash of `max_age` should start a computation. A large catalog is hashed once,
+    /// so that there is a value to show.
+    pub(super) fn is_due_on_request(&self, catalog: &Catalog, max_age: Duration) -> bool {
+        let latest = *self.latest.lock();
+        latest.is_none_or(|(it, began_at)| {
+            it.index != catalog.applied_index()
+                && clock::monotonic().saturating_duration_since(began_at) >= max_age
+                && catalog.record_weight() <= SMALL_WEIGHT_MAX
         })
     }
 
@@ -66,10 +73,10 @@ impl StateHasher {
         if self.is_running.swap(true, Ordering::AcqRel) {
             return ended;
         }
-        let running = Running(Arc::clone(self));
+        let (running, began_at) = (Running(Arc::clone(self)), clock::monotonic());
         let compute = move || {
             let computed = IndexedHash { index: catalog.applied_index(), hash: state_hash(&catalog) };
-            *running.0.latest.lock() = Some(computed);
+            *running.0.latest.lock() = Some((computed, began_at));
             drop((running, done));
         };
         if let Err(error) = std::thread::Builder::new().name("state-hash".to_owned()).spawn(compute) {

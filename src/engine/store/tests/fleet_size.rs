@@ -72,12 +72,16 @@ fn a_large_catalog_is_dropped_before_a_snapshot_replaces_it() {
 async fn a_request_hashes_a_large_catalog_only_if_there_is_no_hash_yet() {
     let (mut small, large) = (catalog_with(0), catalog_with(128));
     let hasher = Arc::new(StateHasher::default());
-    assert!(hasher.is_due_on_request(&small) && hasher.is_due_on_request(&large));
+    let is_due = |catalog: &Catalog, max_age_s| {
+        hasher.is_due_on_request(catalog, std::time::Duration::from_secs(max_age_s))
+    };
+    assert!(is_due(&small, 3600) && is_due(&large, 0));
     let _ended = hasher.start(small.clone()).await;
     assert_eq!(hasher.latest(), Some(IndexedHash { index: small.applied_index(), hash: state_hash(&small) }));
-    assert!(!hasher.is_due_on_request(&small), "nothing has changed");
+    assert!(!is_due(&small, 0), "nothing has changed");
     small.enter(0, large.applied_index());
-    assert!(hasher.is_due_on_request(&small) && !hasher.is_due_on_request(&large));
+    assert!(is_due(&small, 0) && !is_due(&large, 0));
+    assert!(!is_due(&small, 3600), "the caller accepts the older hash");
 }
 
 #[test]
