@@ -54,6 +54,8 @@ pub struct ClusterEvent {
     pub sequence: u64,
     /// When this node observed the event, on the [`now_ns`] clock.
     pub at_ns: u64,
+    /// Whether the event may be much older than `at_ns`, because this node had no lease and was catching up.
+    pub is_learned_late: bool,
     /// The index of the log entry that caused the event, if any.
     pub index: Option<u64>,
     /// The type of the event.
@@ -82,6 +84,8 @@ struct KeptEvents {
     events: VecDeque<Arc<ClusterEvent>>,
     /// False while a starting node replays old entries.
     is_open: bool,
+    /// Whether this node has a lease, by its own events.
+    is_serving: bool,
 }
 
 impl Default for ClusterEvents {
@@ -113,6 +117,10 @@ impl ClusterEvents {
     /// Adds an event and logs it.
     pub(crate) fn push(&self, kind: ClusterEventKind, node_id: u64, index: Option<u64>, text: String) {
         let mut kept = self.inner.kept.lock();
+        let is_own = matches!(kind, ClusterEventKind::Fenced | ClusterEventKind::Unfenced);
+        if is_own {
+            kept.is_serving = kind == ClusterEventKind::Unfenced;
+        }
         if !kept.is_open {
             return;
         }
@@ -123,8 +131,9 @@ impl ClusterEvents {
             _ => tracing::info!(node_id, node_name = node_name(node_id), "{text}"),
         }
         kept.last_sequence += 1;
+        let (sequence, is_learned_late) = (kept.last_sequence, !is_own && !kept.is_serving);
         let event =
-            ClusterEvent { sequence: kept.last_sequence, at_ns: now_ns(), index, kind, node_id, text };
+            ClusterEvent { sequence, at_ns: now_ns(), is_learned_late, index, kind, node_id, text };
         let event = Arc::new(event);
         if kept.events.len() == KEPT_MAX {
             kept.events.pop_front();
@@ -140,6 +149,19 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
+
+    /// A restarted node dated the evictions and elections that it had missed to its restart.
+    #[test]
+    fn a_node_without_a_lease_does_not_know_when_events_happened() {
+        use ClusterEventKind::{Fenced, LeaderChanged, NodeEvicted, Unfenced};
+        let events = ClusterEvents::default();
+        events.open();
+        for kind in [LeaderChanged, NodeEvicted, Unfenced, NodeEvicted, Fenced, NodeEvicted] {
+            events.push(kind, 1, None, String::new());
+        }
+        let late: Vec<bool> = events.since(0).iter().map(|event| event.is_learned_late).collect();
+        assert_eq!(late, [true, true, false, false, false, true]);
+    }
 
     #[test]
     fn the_newest_are_kept_in_order() {

@@ -374,7 +374,8 @@ impl NodeAnswers {
             log_index: status.log_index.unwrap_or_default(),
             applied_index: status.applied_index.unwrap_or_default(),
             connections: counted.connections_open,
-            sessions: self.environment.catalog.sessions_of_node_count(own_id),
+            // Without a lease, the catalog still lists the sessions that the node has dropped.
+            sessions: if serving { self.environment.catalog.sessions_of_node_count(own_id) } else { 0 },
             uptime_s: clock::monotonic().duration_since(self.started).as_secs(),
             version: self.release.version.clone(),
             newest_format: self.release.formats.newest(),

@@ -104,6 +104,7 @@ impl ClusterOperators {
             kind: event.kind.as_str().replace(' ', "-"),
             node,
             text: event.text.clone(),
+            learned_late: event.is_learned_late,
         }
     }
 }

@@ -106,12 +106,14 @@ impl CommandContext {
     async fn events(&mut self) -> Result<(), CliError> {
         let mut events = self.client.watch(CLUSTER, "WatchEvents", json!({})).await?;
         while let Some(event) = events.next().await? {
+            let is_late = event.get_field_by_name("learned_late").is_some_and(|it| it.as_bool() == Some(true));
+            let remark = if is_late { " (at this time or earlier)" } else { "" };
             let event = Value::facts(&event, self.format.spelling())?;
             let line = match self.format {
                 Format::Text => {
                     let node = Some(event.text("node")).filter(|node| !node.is_empty()).unwrap_or("-");
                     let text = plain_text::one_line(event.text("text"));
-                    format!("{} {} {node} {text}\n", event.text("at"), event.text("kind"))
+                    format!("{} {} {node} {text}{remark}\n", event.text("at"), event.text("kind"))
                 }
                 _ => json::line(&event),
             };
