@@ -200,12 +200,14 @@ impl OutputTarget for HttpTarget {
         self.client.close_idle(idle);
     }
 
-    /// POST-only services respond to HEAD in many ways, so only an authentication error or a redirect fails the test.
+    /// POST-only services respond to HEAD in many ways, so only an authentication error, a redirect or an
+    /// unavailable service fails the test.
     fn test(&self) -> SendFuture<'_> {
         Box::pin(async move {
             let answer = self.request(Method::HEAD, HeaderMap::new(), Bytes::new()).await?;
             let is_telling = answer.status == StatusCode::UNAUTHORIZED && self.signing_key.is_none()
                 || answer.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+                || matches!(answer.status.as_u16(), 502..=504)
                 || answer.status.is_redirection();
             if is_telling { self.client.verdict(&answer) } else { Ok(()) }
         })
