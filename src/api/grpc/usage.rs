@@ -46,7 +46,7 @@ impl UsageService for UsageApi {
                 .filter(|folder| request.folder_id.is_empty() || folder.as_str() == request.folder_id)
                 .filter(|folder| token.allows_in(folder, ApiAction::Read))
                 .collect();
-            folders.sort_by_cached_key(|folder| Reverse(largest_part(&usage, |it| it.of_folder(folder))));
+            folders.sort_by_cached_key(|folder| Reverse(largest_part(&catalog, &usage, folder, |it| it.of_folder(folder))));
             let folders =
                 folders.into_iter().map(|it| folder_usage(&catalog, &usage, it, spaces_max)).collect();
             let mut answer = pb::Usage { folders, silent_nodes, ..pb::Usage::default() };
@@ -119,12 +119,18 @@ fn used(usage: &[ResourceUsage], amount: impl Fn(&UsageLedger) -> u64) -> pb::Re
     amounts(|resource| Some(amount(&usage[resource as usize].ledger)))
 }
 
-/// A sort key: the largest fraction of any limit that a user holds.
-fn largest_part(usage: &[ResourceUsage], amount: impl Fn(&UsageLedger) -> u64) -> Option<u128> {
-    usage
-        .iter()
-        .filter_map(|it| (u128::from(amount(&it.ledger)) << u64::BITS).checked_div(it.limit?.into()))
-        .max()
+/// A sort key: the largest fraction that a user holds of any limit of the cluster, or of any quota of its folder.
+fn largest_part(
+    catalog: &Catalog,
+    usage: &[ResourceUsage],
+    folder: &FolderId,
+    amount: impl Fn(&UsageLedger) -> u64,
+) -> Option<u128> {
+    let part = |it: &ResourceUsage| {
+        let limit = it.limit.into_iter().chain(catalog.folder_quota(folder, it.resource)).min()?;
+        Some((u128::from(amount(&it.ledger)) << u64::BITS) / u128::from(limit.max(1)))
+    };
+    usage.iter().filter_map(part).max()
 }
 
 fn folder_usage(
@@ -134,7 +140,7 @@ fn folder_usage(
     spaces_max: usize,
 ) -> pb::FolderUsage {
     let mut spaces: Vec<SpaceId> = catalog.spaces_in(folder).collect();
-    spaces.sort_by_cached_key(|space| Reverse(largest_part(usage, |it| it.of_space(space))));
+    spaces.sort_by_cached_key(|space| Reverse(largest_part(catalog, usage, folder, |it| it.of_space(space))));
     let space_usage = |space: &SpaceId| pb::SpaceUsage {
         id: space.as_str().to_owned(),
         name: catalog.name_of(&space.owner()).to_owned(),

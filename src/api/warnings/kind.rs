@@ -176,11 +176,13 @@ impl WarningKind {
         code: "limit_reached",
         english: [
             "Clients that reached a limit",
-            "Raise the named setting on all nodes, or change the client. `rookery refused` lists every case.",
+            "Change the client, or raise the limit: a folder's quota with `rookery quota set`, or a node setting on all \
+             nodes. `rookery refused` lists every case.",
         ],
         russian: [
             "Клиенты, достигшие лимита",
-            "Увеличьте названный параметр на всех узлах или измените клиента. Все случаи покажет `rookery refused`.",
+            "Измените клиента или увеличьте лимит: квоту каталога командой `rookery quota set`, а параметр узла — на \
+             всех узлах. Все случаи покажет `rookery refused`.",
         ],
     };
 
@@ -251,6 +253,13 @@ impl WarningKind {
             "Квота почти исчерпана",
             "Найдите крупнейших потребителей командой `rookery usage`, затем освободите место или увеличьте квоту.",
         ],
+    };
+
+    /// [`Self::QUOTA_NEARLY_FULL`] from 100% on. It has the same code, so that an alert does not end at the limit.
+    const QUOTA_REACHED: Self = Self {
+        code: Self::QUOTA_NEARLY_FULL.code,
+        english: ["Quota reached or exceeded", Self::QUOTA_NEARLY_FULL.english[1]],
+        russian: ["Квота исчерпана или превышена", Self::QUOTA_NEARLY_FULL.russian[1]],
     };
 
     /// A node is configured with another member's name.
@@ -526,6 +535,11 @@ impl WarningKind {
         english: ["Memory is not measured", "Run the node on Linux, with a readable /proc."],
         russian: ["Память не измеряется", "Запустите узел в Linux с доступным для чтения /proc."],
     };
+
+    /// The kind whose texts fit a case of this weight. The weight of a quota is its use in percent.
+    pub(super) fn at_weight(&self, weight: u64) -> &Self {
+        if self.code == Self::QUOTA_NEARLY_FULL.code && weight >= 100 { &Self::QUOTA_REACHED } else { self }
+    }
 
     /// The summary and the advice.
     pub(super) fn texts(&self, language: Language) -> [&'static str; 2] {

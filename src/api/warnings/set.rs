@@ -20,6 +20,8 @@ use crate::diagnosis::language::Language;
 pub enum Affected<'a> {
     /// The whole cluster, or the reporting node. Visible only with a global role.
     Cluster,
+    /// An issuer or authenticator, by its name. Visible only with a global role.
+    IdentitySource(&'a str),
     /// A folder.
     Folder(&'a FolderId),
     /// A registry, device or broker.
@@ -75,7 +77,8 @@ impl<'a> WarningSet<'a> {
         let mut warnings = Vec::new();
         for kind in KINDS {
             let Some(warning) = self.by_kind.remove(kind.code) else { continue };
-            let [summary, advice] = kind.texts(language).map(str::to_owned);
+            let worst = warning.cases.iter().map(|case| case.weight).max().unwrap_or_default();
+            let [summary, advice] = kind.at_weight(worst).texts(language).map(str::to_owned);
             warnings.push(pb::Warning { summary, advice, ..warning });
         }
         // A node of a later release may report kinds that this release has no texts for.
@@ -101,6 +104,9 @@ impl<'a> WarningSet<'a> {
     fn describe(&self, affected: Affected<'_>) -> Option<pb::WarningCase> {
         match affected {
             Affected::Cluster => Some(pb::WarningCase::default()),
+            Affected::IdentitySource(name) => {
+                Some(pb::WarningCase { identity_source: name.to_owned(), ..pb::WarningCase::default() })
+            }
             Affected::Folder(folder) => Some(pb::WarningCase {
                 folder_id: folder.to_string(),
                 subject: format!("folder {folder}"),

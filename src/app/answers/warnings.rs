@@ -75,6 +75,6 @@ fn failing_identity_sources(identities: &Identities, warnings: &mut WarningSet<'
             IdentityKind::Issuer => &WarningKind::ISSUER_UNREACHABLE,
             IdentityKind::Authenticator => &WarningKind::AUTHENTICATOR_UNREACHABLE,
         };
-        warnings.add(kind, Affected::Cluster, 0, &format!("{}: {error}", source.name));
+        warnings.add(kind, Affected::IdentitySource(&source.name), 0, &format!("{}: {error}", source.name));
     }
 }
