@@ -28,6 +28,9 @@ const CELLS_MAX: usize = 100 * DEVICES_MAX;
 /// Limits the label keys and aliases in a response, which repeats them for every device.
 const KEY_BYTES_MAX: usize = FILE_BYTES_MAX;
 
+/// The console calls the ID a username, and its file of generated passwords has the column `login`.
+const USERNAME_COLUMNS: [&str; 3] = ["username", "user name", "login"];
+
 /// Accepts the fields of `DeviceService.Create`. In particular, a cell never names a file on the server.
 const OPTIONS: TableOptions<'static> = TableOptions {
     mapping: &[],
@@ -55,7 +58,7 @@ fn read(content: &[u8], encoding: Option<TextEncoding>) -> Result<pb::ParseCsvRe
         NoDocument::NotUtf8 { line } => (line, "is not UTF-8 text; select the file's encoding".to_owned()),
         error => (0, format!("the file {error}")),
     })?;
-    let table = table::read_up_to(&text, &OPTIONS, RECORDS_MAX, CELLS_MAX).map_err(|error| match error {
+    let table = read_table(&text).map_err(|error| match error {
         NoHeader::Empty => empty(),
         NoHeader::Broken(line, error) => (line, error.to_string()),
         NoHeader::Unknown(line, _) => (line, "no column is called name or id".to_owned()),
@@ -74,6 +77,22 @@ fn read(content: &[u8], encoding: Option<TextEncoding>) -> Result<pb::ParseCsvRe
         return Err(empty());
     }
     Ok(response(table))
+}
+
+/// Without a column `id`, one of [`USERNAME_COLUMNS`] holds the IDs.
+fn read_table(text: &str) -> Result<DeviceTable<'_>, NoHeader> {
+    let is_username = |name: &&String| USERNAME_COLUMNS.iter().any(|it| name.eq_ignore_ascii_case(it));
+    let table = table::read_up_to(text, &OPTIONS, RECORDS_MAX, CELLS_MAX);
+    let username = match &table {
+        Ok(table) if table.columns.iter().any(|it| it.fields.contains(&Field::Id)) => None,
+        Ok(table) => table.columns.iter().map(|it| &it.name).find(is_username).cloned(),
+        Err(NoHeader::Unknown(_, cells)) => cells.iter().find(is_username).cloned(),
+        Err(_) => None,
+    };
+    let Some(username) = username else { return table };
+    drop(table);
+    let mapping = [(Field::Id, username)];
+    table::read_up_to(text, &TableOptions { mapping: &mapping, ..OPTIONS }, RECORDS_MAX, CELLS_MAX)
 }
 
 fn response(table: DeviceTable<'_>) -> pb::ParseCsvResponse {
