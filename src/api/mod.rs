@@ -18,6 +18,7 @@
 //! * [`rebalance`] plans how to spread clients over the nodes.
 //! * [`names`] resolves names in topics, and [`page_token`] encodes the cursors of searches.
 //! * [`revivals`] describes the deleted devices and credentials that a file lists.
+//! * [`remedies`] tries whether a change would let a client connect with its certificate.
 //! * [`discarding`] rejects lower limits that would delete queued messages.
 //! * [`crl`] verifies and stores certificate revocation lists, and [`namesakes`] relates CAs with one subject.
 //! * [`call_audit`] adds to a call's audit records, and [`recent_reads`] merges those of equal reads.
@@ -59,6 +60,7 @@ mod queue_reports;
 pub mod rebalance;
 mod recent_reads;
 mod reflection;
+mod remedies;
 pub mod request_id;
 mod rest;
 mod revivals;

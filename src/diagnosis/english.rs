@@ -492,7 +492,8 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
         Refusal::CertificateRevoked => (
             "the CA has revoked the certificate or put it on hold, or the CA is locked out",
             "Issue a new certificate. To end a hold, release it at the CA, and store the new CRL with `rookery \
-             registry authority revoke`.",
+             registry authority revoke`. To end a lock-out, add the CA again if it was removed, and run `rookery \
+             registry authority lock-out --undo`.",
         ),
         Refusal::CertificateUsage => (
             "the CA is strict, and the certificate is not meant for a TLS client",

@@ -464,7 +464,8 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
         Refusal::CertificateRevoked => (
             "УЦ отозвал сертификат или приостановил его действие, либо сам УЦ заблокирован",
             "Выпустите новый сертификат. Чтобы снять приостановку, отмените её в УЦ и загрузите новый CRL командой \
-             `rookery registry authority revoke`.",
+             `rookery registry authority revoke`. Чтобы снять блокировку УЦ, добавьте его снова, если он удалён, и \
+             выполните `rookery registry authority lock-out --undo`.",
         ),
         Refusal::CertificateUsage => (
             "УЦ строгий, а сертификат не предназначен для клиента TLS",

@@ -170,7 +170,7 @@ impl Method {
             _ => FolderScope::Named,
         };
         let is_change =
-            !is_read(name) && !matches!(name, "Publish" | "ParseCsv") && needed != Needed::Nothing;
+            !is_read(name) && !matches!(name, "Publish" | "ParseCsv" | "CheckCertificate") && needed != Needed::Nothing;
         let audited = match needed {
             Needed::Action(ApiAction::ReadMessages) => Audited::AsRead,
             _ if is_change && !method.is_client_streaming() => Audited::AsChange,

@@ -18,8 +18,11 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept, run_blocking, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
+use crate::api::credential::read_certificate;
 use crate::api::error::ApiError;
 use crate::api::page_token::{decode_token, keyed_token};
+use crate::api::remedies;
+use crate::diagnosis::language::Language;
 
 /// Maximum number of certificates per page.
 const PAGE_SIZE_MAX: usize = 1000;
@@ -80,6 +83,11 @@ impl CertificateCursor {
     }
 }
 
+fn entity(catalog: &Catalog, id: &str) -> Result<Principal, Status> {
+    let missing = || Status::not_found(format!("entity_id: there is no registry, device or broker {id:?}"));
+    catalog.principal(id).ok_or_else(missing)
+}
+
 /// May verify a signature.
 pub(super) fn summary(
     catalog: &Catalog,
@@ -120,9 +128,7 @@ impl CredentialService for CredentialApi {
         };
         let owner = match request.entity_id.as_str() {
             "" => None,
-            id => Some(catalog.principal(id).ok_or_else(|| {
-                Status::not_found(format!("entity_id: there is no registry, device or broker {id:?}"))
-            })?),
+            id => Some(entity(&catalog, id)?),
         };
         let expires_by_s =
             request.ends_within_s.map(|it| clock::now().plus_seconds(it.into()).seconds().cast_signed());
@@ -139,6 +145,26 @@ impl CredentialService for CredentialApi {
             pb::ListCertificatesResponse { certificates, next_page_token: next.unwrap_or_default(), total }
         });
         listing.await.map(Response::new)
+    }
+
+    async fn check_certificate(
+        &self,
+        request: Request<pb::CheckCertificateRequest>,
+    ) -> Result<Response<pb::CheckCertificateResponse>, Status> {
+        let ((_, request), catalog) = (accept(request)?, self.backend.catalog.view());
+        let owner = entity(&catalog, &request.entity_id)?;
+        let certificate = read_certificate("certificate", &request.certificate).map_err(ApiError::from)?;
+        let checking = run_blocking(move || {
+            let (removed_at, removed_from) =
+                remedies::last_removal(&catalog, catalog.folder_of(&owner), &certificate.digest).unzip();
+            let language = Language::of_tag(&request.language);
+            pb::CheckCertificateResponse {
+                obstacle: remedies::obstacle_after_adding(&catalog, &owner, certificate, language),
+                removed_time: removed_at.map(timestamp),
+                removed_from: removed_from.unwrap_or_default(),
+            }
+        });
+        checking.await.map(Response::new)
     }
 
     async fn disable_device(

@@ -371,6 +371,28 @@ coded!(
 );
 
 impl Refusal {
+    /// Whether the rejection concerns a client certificate, or the CA that signed it.
+    pub fn is_about_certificate(self) -> bool {
+        matches!(
+            self,
+            Self::UnknownCertificate
+                | Self::CredentialRemoved
+                | Self::NotListed
+                | Self::NameTaken
+                | Self::Blocked
+                | Self::CertificateDates
+                | Self::CertificateSignature
+                | Self::CertificateRevoked
+                | Self::CertificateUsage
+                | Self::AuthorityDates
+                | Self::AuthorityRevoked
+                | Self::CrlOutdated
+                | Self::OtherMachine
+                | Self::CertificateName
+                | Self::OnboardingLimit
+        )
+    }
+
     /// Whether the refusal concerns a JWT or an authentication service.
     pub fn is_external(self) -> bool {
         matches!(self.code().split('-').nth(1), Some("token" | "issuer" | "authenticator" | "identity"))

@@ -109,7 +109,7 @@ rookery.devices.v1.CommandService
   OEA: Call Cancel Send
   RSOEA: Get List
 rookery.devices.v1.CredentialService
-  EA: DisableDevice EnableDevice
+  EA: CheckCertificate DisableDevice EnableDevice
   vRSOEA: ListCertificates
 rookery.devices.v1.ImportService
   EA: ParseCsv

@@ -41,8 +41,8 @@ use crate::api::convert::session::SessionParts;
 use self::directory::DirectoryCache;
 use self::list::DeviceListing;
 use self::time_limit::ScanTimeLimit;
-use crate::api::names;
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::api::{names, remedies};
 use crate::diagnosis::anonymous;
 use crate::diagnosis::language::{self, Language};
 use rookery_engine::actors::session::signer::signer;
@@ -194,13 +194,18 @@ impl StatusService for StatusApi {
         }
         clients.sort_by_key(|client| Reverse(client.at.map(|at| (at.seconds, at.nanos))));
         clients.truncate(limit);
+        let is_current = self.backend.operators.stale_since().is_none();
         // This verifies signatures, so keep it off the runtime threads, which also renew leases.
         let reading = tokio::task::spawn_blocking(move || {
             let registries = catalog.all_registries().map(|it| &it.attributes.folder_id);
             let folders =
                 registries.chain(catalog.all_brokers().map(|it| &it.attributes.folder_id)).collect();
             let complete = |client| with_details(with_id(client, &catalog, language), &folders, &catalog);
-            clients.into_iter().map(complete).map(|it| with_named_device(it, &catalog)).collect()
+            let with_outlook = |client: pb::RefusedClient| pb::RefusedClient {
+                outlook: is_current.then(|| remedies::outlook(&catalog, &client, language)).flatten(),
+                ..client
+            };
+            clients.into_iter().map(complete).map(|it| with_outlook(with_named_device(it, &catalog))).collect()
         });
         let clients = reading.await.map_err(|_| Status::internal("the certificates could not be read"))?;
         Ok(Response::new(pb::ListRefusedClientsResponse { clients, silent_nodes }))
@@ -249,15 +254,9 @@ fn with_details(
     let Some(facts) = CertificateFacts::of_der(&parsed.der) else { return client };
     let signer = signer(catalog, &facts, &parsed.der).ok();
     let name = signer.and_then(|(_, authority)| authority.naming.device_name(&facts.fields).ok());
-    let is_registered = catalog.by_certificate(&parsed.sha256).is_some();
-    let removals = folders.iter().filter_map(|folder| catalog.last_removal_of(folder, &parsed.sha256));
-    let removal = removals.max_by_key(|(operation, _)| operation.created_at).filter(|_| !is_registered);
-    let removed_from = removal.map(|(operation, removal)| match removal.name.as_str() {
-        "" => operation.metadata.entity_id().to_owned(),
-        name => name.to_owned(),
-    });
+    let (removed_at, removed_from) = remedies::last_removal(catalog, folders.iter().copied(), &parsed.sha256).unzip();
     pb::RefusedClient {
-        removed_time: removal.map(|(operation, _)| convert::timestamp(operation.created_at)),
+        removed_time: removed_at.map(convert::timestamp),
         removed_from: removed_from.unwrap_or_default(),
         registry_id: signer.map(|(id, _)| id.to_string()).unwrap_or_default(),
         device_name: name.unwrap_or_default().into(),

@@ -7,12 +7,13 @@ use super::authenticator::{
     Authenticator, ClientIdentity, LoginDecision, LoginMethod, LoginRefusal, LoginVerdict, PeerCertificate,
     refusal,
 };
-use super::provisioner::ProvisioningRefusal;
+use super::provisioner::{ProvisioningRefusal, check_provisioning};
 use super::revoked::RevocationStatus;
+use crate::actors::revoking_issuer::revoking_issuer;
 use crate::clock;
-use crate::domain::catalog::KeySetDigest;
+use crate::domain::catalog::{Catalog, KeySetDigest, admission};
 use crate::domain::connection_event::Refusal;
-use crate::domain::credential::CredentialReference;
+use crate::domain::credential::{CertificateDigest, CredentialReference};
 use crate::domain::id::DeviceId;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::reason::Reason;
@@ -71,34 +72,8 @@ impl Authenticator {
     }
 
     fn by_registered(&self, attempt: &CertificateAttempt) -> LoginDecision {
-        let (code, digest) = (Reason::NotAuthorized, attempt.certificate.digest);
-        let Some(owner) = self.catalog.read(|catalog| catalog.by_certificate(&digest)) else {
-            return Err(refusal(code, "certificate is not registered", Refusal::UnknownCertificate, None));
-        };
-        if !attempt.is_trusted {
-            let reason = "a web page needs a password, or its origin in listen.websocket_origins";
-            return Err(refusal(code, reason, Refusal::ForeignPage, Some(owner.principal.id())));
-        }
-        let (rejects_expired, disconnects_expired) = self.catalog.read(|catalog| {
-            let settings = catalog.session_settings(&owner.principal.space());
-            settings.map_or((false, false), |it| {
-                (it.reject_expired_certificates, it.disconnect_expired_certificates)
-            })
-        });
-        // A certificate is still valid during the second of its `notAfter`. An unreadable one counts as expired.
-        let expired_at_s = attempt.presented.as_ref().map_or(0, |it| it.not_after_s.saturating_add(1));
-        let expired_at = Timestamp::default().plus_seconds(expired_at_s.max(0).cast_unsigned());
-        if rejects_expired && expired_at <= clock::now() {
-            let reason = "certificate has expired";
-            return Err(refusal(code, reason, Refusal::CertificateDates, Some(owner.principal.id())));
-        }
-        self.admitted(ClientIdentity {
-            principal: owner.principal,
-            login: LoginMethod::Certificate(owner.fingerprint),
-            credential: CredentialReference::Certificate(digest),
-            certificate_deadline: disconnects_expired.then_some(expired_at),
-            cleared_keys: KeySetDigest::default(),
-        })
+        let (digest, presented) = (attempt.certificate.digest, attempt.presented.as_ref());
+        self.catalog.read(|catalog| registered_identity(catalog, digest, presented, attempt.is_trusted))
     }
 
     /// Tries to provision an unknown certificate through a trusted CA.
@@ -121,5 +96,61 @@ impl Authenticator {
             _ => Reason::NotAuthorized,
         };
         Err(refusal(code, reason, why, device.as_ref().map(DeviceId::as_str)))
+    }
+}
+
+fn registered_identity(
+    catalog: &Catalog,
+    digest: CertificateDigest,
+    presented: Option<&PresentedCertificate>,
+    is_trusted: bool,
+) -> LoginDecision {
+    let code = Reason::NotAuthorized;
+    let Some(owner) = catalog.by_certificate(&digest) else {
+        return Err(refusal(code, "certificate is not registered", Refusal::UnknownCertificate, None));
+    };
+    if !is_trusted {
+        let reason = "a web page needs a password, or its origin in listen.websocket_origins";
+        return Err(refusal(code, reason, Refusal::ForeignPage, Some(owner.principal.id())));
+    }
+    let settings = catalog.session_settings(&owner.principal.space());
+    let (rejects_expired, disconnects_expired) =
+        settings.map_or((false, false), |it| (it.reject_expired_certificates, it.disconnect_expired_certificates));
+    // A certificate is still valid during the second of its `notAfter`. An unreadable one counts as expired.
+    let expired_at_s = presented.map_or(0, |it| it.not_after_s.saturating_add(1));
+    let expired_at = Timestamp::default().plus_seconds(expired_at_s.max(0).cast_unsigned());
+    if rejects_expired && expired_at <= clock::now() {
+        let reason = "certificate has expired";
+        return Err(refusal(code, reason, Refusal::CertificateDates, Some(owner.principal.id())));
+    }
+    let identity = ClientIdentity {
+        principal: owner.principal,
+        login: LoginMethod::Certificate(owner.fingerprint),
+        credential: CredentialReference::Certificate(digest),
+        certificate_deadline: disconnects_expired.then_some(expired_at),
+        cleared_keys: KeySetDigest::default(),
+    };
+    match admission::admitted(catalog, &identity.principal, &identity.credential) {
+        Ok(()) => Ok(identity),
+        Err(why) => Err(LoginRefusal::not_admitted(&identity, why)),
+    }
+}
+
+/// Makes the checks of a CONNECT with this certificate and no password, and changes nothing. Verifies signatures, so
+/// call it on a view and on a blocking thread.
+///
+/// # Errors
+/// Why the client would be rejected, even if it retried.
+pub fn check_certificate(
+    catalog: &Catalog,
+    digest: CertificateDigest,
+    presented: &PresentedCertificate,
+) -> Result<(), Refusal> {
+    if revoking_issuer(catalog.revocations(), presented).is_some() {
+        return Err(Refusal::CertificateRevoked);
+    }
+    match registered_identity(catalog, digest, Some(presented), true).map_err(|refusal| refusal.why) {
+        Err(Refusal::UnknownCertificate) => check_provisioning(catalog, &presented.der),
+        decision => decision.map(drop),
     }
 }

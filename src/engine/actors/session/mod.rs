@@ -14,7 +14,7 @@
 
 pub mod anonymous;
 pub mod authenticator;
-mod certificate_login;
+pub mod certificate_login;
 pub mod displaced_queues;
 pub mod event_log;
 pub mod external;

@@ -220,6 +220,16 @@ pub(super) fn creation_record(
     })
 }
 
+/// Whether [`Provisioner::provision`] would register a certificate, at the latest once the CA's rate limit allows it.
+pub(super) fn check_provisioning(catalog: &Catalog, der: &[u8]) -> Result<(), Refusal> {
+    let facts = CertificateFacts::of_der(der).ok_or(Refusal::UnknownCertificate)?;
+    let (registry, applicant) = checked(catalog, &facts, der).map_err(|refusal| refusal.why)?;
+    match catalog.check_applicant(&registry, &applicant) {
+        Ok(()) | Err(Rejection::ProvisioningError(ProvisioningError::TooFast)) => Ok(()),
+        Err(rejection) => Err(ProvisioningRefusal::of_rejection(&rejection).why),
+    }
+}
+
 /// Validates a certificate and builds the provisioning request. No field is trusted before the signature is verified.
 fn checked(
     catalog: &Catalog,
