@@ -5,7 +5,7 @@ use rookery_engine::domain::connection_event::{ConnectionEvent, Refusal};
 use super::message::RefusedMessage;
 use super::sessions::{PersistentSessionFacts, WaitingCommands, notable};
 use super::words::{Words, minute};
-use super::{DeviceFacts, Finding, english, russian};
+use super::{DeviceFacts, Finding, english, rejected_certificate, russian};
 
 /// How long a past event is mentioned.
 const DAY_S: u64 = 24 * 60 * 60;
@@ -52,6 +52,13 @@ pub fn name_is_not_id(name: &str, id: &str, language: Language) -> String {
         Language::English => format!("{name} is a name; its ID is {id}."),
         Language::Russian => format!("{name} — это имя, а идентификатор — {id}."),
     }
+}
+
+/// Adds why the certificate of a device without credentials was rejected. That advice is the more specific one.
+pub fn with_rejected_certificate(words: Words, finding: &Finding, known: &DeviceFacts, language: Language) -> Words {
+    let rejected = rejected_certificate(known).filter(|_| *finding == Finding::NoCredential);
+    let Some(more) = rejected.map(|it| say(&it, language)) else { return words };
+    Words::new(format!("{} {}", words.sentence, more.sentence), more.advice)
 }
 
 /// Appends a sentence about a rejected message.

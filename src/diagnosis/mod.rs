@@ -254,6 +254,12 @@ pub fn diagnose(known: &DeviceFacts) -> Finding {
     }
 }
 
+/// The latest rejection of a certificate that [`Finding::NoCredential`] would hide.
+fn rejected_certificate(known: &DeviceFacts) -> Option<Finding> {
+    let refused = refusal_since(known, last_heard(&known.monitoring));
+    refused.filter(|it| matches!(it, Finding::Refused { refusal, .. } if refusal.is_about_certificate()))
+}
+
 /// The last logged connect or disconnect. `None` if the device authenticated after it: the log options may suppress
 /// newer records, or the node that has them may be unreachable.
 fn last_session_event(known: &DeviceFacts) -> Option<&Happening> {

@@ -195,6 +195,7 @@ impl DiagnosisInput {
         if finding == Finding::NoCredential && self.may_be_child() {
             words.advice = gateways::advice_before_first_report(language).to_owned();
         }
+        words = language::with_rejected_certificate(words, &finding, &known, language);
         if let Some(at) = anonymous_login_at {
             let login = LoginByName { at, name: &self.device.name, id: self.device.id.as_str() };
             words = with_login_by_name(words, &finding, &known, &login, language);
