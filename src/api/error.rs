@@ -210,6 +210,7 @@ impl From<ApiError> for Status {
         match error {
             ApiError::Invalid(violations) => with_detail(code, message, bad_request(violations)),
             ApiError::Publish(PublishError::NotAllowed { .. }) => topic_not_allowed(message),
+            ApiError::Discards(_) => with_detail(code, message, error_info("DISCARDS_MESSAGES")),
             ApiError::NoCluster(_) => with_detail(code, message, error_info("NO_CLUSTER")),
             _ => Self::new(code, message),
         }

@@ -6,8 +6,8 @@
 use rookery_engine::actors::session::certificate_login::check_certificate;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, CreateDevice, Mutation, NewCertificate, NewCredentials, Owner, ProvisioningChange,
-    RegistryStatus,
+    Catalog, Change, Command, CreateDevice, Mutation, NewCertificate, NewCredentials, Owner,
+    ProvisioningChange, RegistryStatus,
 };
 use rookery_engine::domain::connection_event::Refusal;
 use rookery_engine::domain::credential::CertificateDigest;
@@ -86,7 +86,9 @@ impl AdmissionTrial {
                 let change = ProvisioningChange::Unblock(SmolStr::new(&client.device_name));
                 self.apply(Command::ChangeOnboarding(signer?, change)).map(|()| "unblock")
             }
-            (Refusal::NotListed, _) => self.create_device(signer?, &client.device_name).map(|_| "list-device"),
+            (Refusal::NotListed, _) => {
+                self.create_device(signer?, &client.device_name).map(|_| "list-device")
+            }
             // An operator has removed this certificate, and it may be stolen.
             _ if client.removed_time.is_some() => None,
             (Refusal::UnknownCertificate | Refusal::NameTaken | Refusal::OtherMachine, Some(device)) => {
@@ -160,5 +162,9 @@ pub fn last_removal<'a>(
 
 fn obstacle(refusal: Refusal, language: Language) -> ConnectObstacle {
     let (problem, remedy) = language::refusal(refusal, language).unwrap_or_default();
-    ConnectObstacle { code: refusal.code().to_owned(), problem: problem.to_owned(), remedy: remedy.to_owned() }
+    ConnectObstacle {
+        code: refusal.code().to_owned(),
+        problem: problem.to_owned(),
+        remedy: remedy.to_owned(),
+    }
 }

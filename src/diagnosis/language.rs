@@ -55,7 +55,12 @@ pub fn name_is_not_id(name: &str, id: &str, language: Language) -> String {
 }
 
 /// Adds why the certificate of a device without credentials was rejected. That advice is the more specific one.
-pub fn with_rejected_certificate(words: Words, finding: &Finding, known: &DeviceFacts, language: Language) -> Words {
+pub fn with_rejected_certificate(
+    words: Words,
+    finding: &Finding,
+    known: &DeviceFacts,
+    language: Language,
+) -> Words {
     let rejected = rejected_certificate(known).filter(|_| *finding == Finding::NoCredential);
     let Some(more) = rejected.map(|it| say(&it, language)) else { return words };
     Words::new(format!("{} {}", words.sentence, more.sentence), more.advice)

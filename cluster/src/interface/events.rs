@@ -132,8 +132,7 @@ impl ClusterEvents {
         }
         kept.last_sequence += 1;
         let (sequence, is_learned_late) = (kept.last_sequence, !is_own && !kept.is_serving);
-        let event =
-            ClusterEvent { sequence, at_ns: now_ns(), is_learned_late, index, kind, node_id, text };
+        let event = ClusterEvent { sequence, at_ns: now_ns(), is_learned_late, index, kind, node_id, text };
         let event = Arc::new(event);
         if kept.events.len() == KEPT_MAX {
             kept.events.pop_front();

@@ -1883,9 +1883,14 @@ pub mod backup_service_server {
         }
     }
 }
-/// Has no parameters.
+/// Says how current the status must be.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetClusterStatusRequest {}
+pub struct GetClusterStatusRequest {
+    /// Accepts a state hash that is up to this many seconds old, which spares the nodes from hashing their catalog on every
+    /// call. For callers that poll. With 0, the hash of a small catalog is current.
+    #[prost(uint32, tag = "1")]
+    pub state_hash_max_age_s: u32,
+}
 impl ::prost::Name for GetClusterStatusRequest {
     const NAME: &'static str = "GetClusterStatusRequest";
     const PACKAGE: &'static str = "rookery.admin.v1";
@@ -2031,6 +2036,7 @@ pub struct NodeStatus {
     pub lag: u64,
     #[prost(uint64, tag = "11")]
     pub connections: u64,
+    /// The sessions that the node serves. 0 while it has no lease, even if it still holds connections.
     #[prost(uint64, tag = "12")]
     pub sessions: u64,
     #[prost(uint64, tag = "13")]
@@ -2478,6 +2484,10 @@ pub struct ClusterEvent {
     pub node: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub text: ::prost::alloc::string::String,
+    /// The responding node was not serving, for example after a restart. `at` is when it learned of the event, which may
+    /// have happened much earlier.
+    #[prost(bool, tag = "5")]
+    pub learned_late: bool,
 }
 impl ::prost::Name for ClusterEvent {
     const NAME: &'static str = "ClusterEvent";
@@ -5673,6 +5683,9 @@ pub struct GetNodeStatusRequest {
     /// Selects the node by its Raft ID, and overrides `node`.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
+    /// As in `GetClusterStatusRequest`.
+    #[prost(uint32, tag = "3")]
+    pub state_hash_max_age_s: u32,
 }
 impl ::prost::Name for GetNodeStatusRequest {
     const NAME: &'static str = "GetNodeStatusRequest";

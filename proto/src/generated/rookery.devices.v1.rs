@@ -549,6 +549,74 @@ impl ::prost::Name for ListCertificatesResponse {
         "type.googleapis.com/rookery.devices.v1.ListCertificatesResponse".into()
     }
 }
+/// A certificate, and who would get it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckCertificateRequest {
+    /// The registry, device or broker.
+    #[prost(string, tag = "1")]
+    pub entity_id: ::prost::alloc::string::String,
+    /// In PEM.
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
+    /// The language of the texts: `en` (the default) or `ru`.
+    #[prost(string, tag = "3")]
+    pub language: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CheckCertificateRequest {
+    const NAME: &'static str = "CheckCertificateRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CheckCertificateRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CheckCertificateRequest".into()
+    }
+}
+/// What speaks against registering a certificate. A registry gives the same result as a new device in it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckCertificateResponse {
+    /// Absent if the client could connect, or if the certificate cannot be added at all.
+    #[prost(message, optional, tag = "1")]
+    pub obstacle: ::core::option::Option<ConnectObstacle>,
+    /// When the certificate was removed in the entity's folder, alone or with its owner, as far as the operation history
+    /// shows.
+    #[prost(message, optional, tag = "2")]
+    pub removed_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The name or ID of the certificate's owner at that time.
+    #[prost(string, tag = "3")]
+    pub removed_from: ::prost::alloc::string::String,
+}
+impl ::prost::Name for CheckCertificateResponse {
+    const NAME: &'static str = "CheckCertificateResponse";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.CheckCertificateResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.CheckCertificateResponse".into()
+    }
+}
+/// Why a client would be rejected.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectObstacle {
+    /// A stable code, such as `refused-certificate-dates`.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub remedy: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConnectObstacle {
+    const NAME: &'static str = "ConnectObstacle";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.ConnectObstacle".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.ConnectObstacle".into()
+    }
+}
 /// Names the device.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeviceAccessRequest {
@@ -708,6 +776,36 @@ pub mod credential_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Says whether a client could connect with a certificate if you registered it. Changes nothing, and requires EDITOR.
+        pub async fn check_certificate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckCertificateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckCertificateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.CredentialService/CheckCertificate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "rookery.devices.v1.CredentialService",
+                        "CheckCertificate",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Closes a device's connections and rejects new ones. The device keeps its credentials, sessions and commands.
         pub async fn disable_device(
             &mut self,
@@ -780,6 +878,13 @@ pub mod credential_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn check_certificate_codec() -> crate::server::UnaryCodec<
+        super::CheckCertificateRequest,
+        super::CheckCertificateResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn disable_device_codec() -> crate::server::UnaryCodec<
         super::DeviceAccessRequest,
         super::DeviceAccess,
@@ -802,6 +907,13 @@ pub mod credential_service_server {
             request: Request<super::ListCertificatesRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ListCertificatesResponse>, Status>,
+        > + Send;
+        /// Says whether a client could connect with a certificate if you registered it. Changes nothing, and requires EDITOR.
+        fn check_certificate(
+            &self,
+            request: Request<super::CheckCertificateRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::CheckCertificateResponse>, Status>,
         > + Send;
         /// Closes a device's connections and rejects new ones. The device keeps its credentials, sessions and commands.
         fn disable_device(
@@ -866,6 +978,12 @@ pub mod credential_service_server {
                     call.unary(
                         list_certificates_codec(),
                         |it, request| async move { it.list_certificates(request).await },
+                    )
+                }
+                "/rookery.devices.v1.CredentialService/CheckCertificate" => {
+                    call.unary(
+                        check_certificate_codec(),
+                        |it, request| async move { it.check_certificate(request).await },
                     )
                 }
                 "/rookery.devices.v1.CredentialService/DisableDevice" => {

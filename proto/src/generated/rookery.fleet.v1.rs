@@ -3276,6 +3276,10 @@ pub struct RefusedClient {
     /// The name or ID of the certificate's owner at that time.
     #[prost(string, tag = "362")]
     pub removed_from: ::prost::alloc::string::String,
+    /// What would happen at the next attempt. Absent unless the client was rejected for its certificate, and while the
+    /// responding node is not serving.
+    #[prost(message, optional, tag = "363")]
+    pub outlook: ::core::option::Option<ConnectOutlook>,
 }
 impl ::prost::Name for RefusedClient {
     const NAME: &'static str = "RefusedClient";
@@ -3285,6 +3289,36 @@ impl ::prost::Name for RefusedClient {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.RefusedClient".into()
+    }
+}
+/// The result of repeating the checks of a client certificate on the current state.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectOutlook {
+    /// Why the client would be rejected now. Absent if it would be accepted.
+    #[prost(message, optional, tag = "1")]
+    pub obstacle: ::core::option::Option<super::super::devices::v1::ConnectObstacle>,
+    /// The changes after which it would be accepted, in order. Empty if there are none, or the certificate was removed.
+    ///
+    /// * `unblock`: unblock `device_name` in `registry_id`.
+    /// * `list-device`: create the device `device_name` in `registry_id`, without credentials.
+    /// * `add-certificate`: add the certificate to the device `entity_id` or `named_device_id`.
+    /// * `register-device`: create a device with the certificate.
+    #[prost(string, repeated, tag = "2")]
+    pub steps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the client would still be rejected after the usual remedy for `obstacle`.
+    #[prost(message, optional, tag = "3")]
+    pub next_obstacle: ::core::option::Option<
+        super::super::devices::v1::ConnectObstacle,
+    >,
+}
+impl ::prost::Name for ConnectOutlook {
+    const NAME: &'static str = "ConnectOutlook";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.ConnectOutlook".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.ConnectOutlook".into()
     }
 }
 /// Selects sessions with a backlog.
@@ -3454,6 +3488,9 @@ pub struct WarningCase {
     /// Whether `session_id` is the ID of a shared subscription.
     #[prost(bool, tag = "21")]
     pub shared_subscription: bool,
+    /// The name of an issuer or authenticator.
+    #[prost(string, tag = "22")]
+    pub identity_source: ::prost::alloc::string::String,
 }
 impl ::prost::Name for WarningCase {
     const NAME: &'static str = "WarningCase";

@@ -416,7 +416,11 @@ impl ::prost::Name for NodeClock {
 }
 /// Requests the node's status.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Details {}
+pub struct Details {
+    /// As in `GetClusterStatusRequest`. An older node ignores it.
+    #[prost(uint32, tag = "1")]
+    pub state_hash_max_age_s: u32,
+}
 impl ::prost::Name for Details {
     const NAME: &'static str = "Details";
     const PACKAGE: &'static str = "rookery.node.v1";

@@ -169,8 +169,9 @@ impl Method {
             _ if method.is_client_streaming() || !identifies_folder(&method.input()) => FolderScope::Cluster,
             _ => FolderScope::Named,
         };
-        let is_change =
-            !is_read(name) && !matches!(name, "Publish" | "ParseCsv" | "CheckCertificate") && needed != Needed::Nothing;
+        let is_change = !is_read(name)
+            && !matches!(name, "Publish" | "ParseCsv" | "CheckCertificate")
+            && needed != Needed::Nothing;
         let audited = match needed {
             Needed::Action(ApiAction::ReadMessages) => Audited::AsRead,
             _ if is_change && !method.is_client_streaming() => Audited::AsChange,

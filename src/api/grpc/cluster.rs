@@ -125,7 +125,8 @@ impl ClusterService for ClusterApi {
         let (_, request) = accept(request)?;
         let overview = self.backend.operators.overview();
         let committed = self.backend.catalog.view().applied_index();
-        let asked = overview.members.iter().map(|member| self.status_of(member, request.state_hash_max_age_s));
+        let asked =
+            overview.members.iter().map(|member| self.status_of(member, request.state_hash_max_age_s));
         let mut nodes = join_all(asked).await;
         problems::complete(&mut nodes, committed);
         let furthest = nodes.iter().map(|node| node.log_index).max().unwrap_or_default();

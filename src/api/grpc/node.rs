@@ -44,7 +44,8 @@ impl NodeService for NodeApi {
         let (_, request) = accept(request)?;
         let overview = self.backend.operators.overview();
         let node_id = select_member(&overview, &request.node, request.node_id)?;
-        let question = question::Question::Details(Details { state_hash_max_age_s: request.state_hash_max_age_s });
+        let question =
+            question::Question::Details(Details { state_hash_max_age_s: request.state_hash_max_age_s });
         let answer::Answer::Details(mut details) = ask(&*self.backend.operators, node_id, question).await?
         else {
             return Err(mismatch());

@@ -46,7 +46,9 @@ impl UsageService for UsageApi {
                 .filter(|folder| request.folder_id.is_empty() || folder.as_str() == request.folder_id)
                 .filter(|folder| token.allows_in(folder, ApiAction::Read))
                 .collect();
-            folders.sort_by_cached_key(|folder| Reverse(largest_part(&catalog, &usage, folder, |it| it.of_folder(folder))));
+            folders.sort_by_cached_key(|folder| {
+                Reverse(largest_part(&catalog, &usage, folder, |it| it.of_folder(folder)))
+            });
             let folders =
                 folders.into_iter().map(|it| folder_usage(&catalog, &usage, it, spaces_max)).collect();
             let mut answer = pb::Usage { folders, silent_nodes, ..pb::Usage::default() };

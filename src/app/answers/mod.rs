@@ -173,7 +173,9 @@ impl NodeAnswers {
 
     async fn decide(&self, question: question::Question) -> Result<answer::Answer, Status> {
         Ok(match question {
-            question::Question::Details(asked) => answer::Answer::Details(self.details(asked.state_hash_max_age_s).await),
+            question::Question::Details(asked) => {
+                answer::Answer::Details(self.details(asked.state_hash_max_age_s).await)
+            }
             question::Question::Clock(_) => answer::Answer::Clock(self.conditions.time.read()),
             question::Question::Drain(request) => {
                 self.conditions.drain.log_note(&request.note);

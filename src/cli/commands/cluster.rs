@@ -106,7 +106,8 @@ impl CommandContext {
     async fn events(&mut self) -> Result<(), CliError> {
         let mut events = self.client.watch(CLUSTER, "WatchEvents", json!({})).await?;
         while let Some(event) = events.next().await? {
-            let is_late = event.get_field_by_name("learned_late").is_some_and(|it| it.as_bool() == Some(true));
+            let is_late =
+                event.get_field_by_name("learned_late").is_some_and(|it| it.as_bool() == Some(true));
             let remark = if is_late { " (at this time or earlier)" } else { "" };
             let event = Value::facts(&event, self.format.spelling())?;
             let line = match self.format {

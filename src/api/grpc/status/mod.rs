@@ -205,7 +205,11 @@ impl StatusService for StatusApi {
                 outlook: is_current.then(|| remedies::outlook(&catalog, &client, language)).flatten(),
                 ..client
             };
-            clients.into_iter().map(complete).map(|it| with_outlook(with_named_device(it, &catalog))).collect()
+            clients
+                .into_iter()
+                .map(complete)
+                .map(|it| with_outlook(with_named_device(it, &catalog)))
+                .collect()
         });
         let clients = reading.await.map_err(|_| Status::internal("the certificates could not be read"))?;
         Ok(Response::new(pb::ListRefusedClientsResponse { clients, silent_nodes }))
@@ -254,7 +258,8 @@ fn with_details(
     let Some(facts) = CertificateFacts::of_der(&parsed.der) else { return client };
     let signer = signer(catalog, &facts, &parsed.der).ok();
     let name = signer.and_then(|(_, authority)| authority.naming.device_name(&facts.fields).ok());
-    let (removed_at, removed_from) = remedies::last_removal(catalog, folders.iter().copied(), &parsed.sha256).unzip();
+    let (removed_at, removed_from) =
+        remedies::last_removal(catalog, folders.iter().copied(), &parsed.sha256).unzip();
     pb::RefusedClient {
         removed_time: removed_at.map(convert::timestamp),
         removed_from: removed_from.unwrap_or_default(),

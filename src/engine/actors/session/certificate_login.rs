@@ -114,8 +114,8 @@ fn registered_identity(
         return Err(refusal(code, reason, Refusal::ForeignPage, Some(owner.principal.id())));
     }
     let settings = catalog.session_settings(&owner.principal.space());
-    let (rejects_expired, disconnects_expired) =
-        settings.map_or((false, false), |it| (it.reject_expired_certificates, it.disconnect_expired_certificates));
+    let (rejects_expired, disconnects_expired) = settings
+        .map_or((false, false), |it| (it.reject_expired_certificates, it.disconnect_expired_certificates));
     // A certificate is still valid during the second of its `notAfter`. An unreadable one counts as expired.
     let expired_at_s = presented.map_or(0, |it| it.not_after_s.saturating_add(1));
     let expired_at = Timestamp::default().plus_seconds(expired_at_s.max(0).cast_unsigned());
