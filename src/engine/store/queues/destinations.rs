@@ -43,6 +43,8 @@ pub(super) struct Destinations {
     outputs: Vec<QueueId>,
     /// The number of subscribers with queues, in all partitions.
     pub(super) queue_count: usize,
+    /// The partitions that may get the message, one bit each. The others need no search.
+    candidates: u64,
 }
 
 /// A message whose destinations are wanted.
@@ -94,14 +96,23 @@ impl Destinations {
         };
         let subscribers =
             if is_queued { index.subscribers(space, &canonical, catalog) } else { Matches::new() };
-        Some(Self {
+        let mut found = Self {
             stamp,
             topic: topic.into(),
             home: home_of_message(publisher, topic.as_bytes(), catalog.partition_count()),
             queue_count: copies::queued_count(&subscribers),
             subscribers,
             outputs: catalog.outputs_matching(space, &canonical),
-        })
+            candidates: 0,
+        };
+        let of_outputs = u64::from(!found.outputs.is_empty()) << found.home;
+        found.candidates = found.slices().fold(of_outputs, |all, (partition, ..)| all | 1 << partition);
+        Some(found)
+    }
+
+    /// Whether a [`QueueSearch`] in this partition can find anything.
+    pub(super) fn may_include(&self, partition: u16) -> bool {
+        self.candidates >> partition & 1 == 1
     }
 
     /// The subscribers with queues, in slices: the partition, the position of the name, and the range in its group.

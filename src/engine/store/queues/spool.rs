@@ -133,24 +133,35 @@ impl SpoolReader {
         known: &mut SpooledDestinations,
     ) -> Option<Vec<QueueCopy>> {
         let catalog = turn.catalog();
-        let search = self.search.take().filter(|search| search.destinations.stamp == stamp).or_else(|| {
+        let mut search = if let Some(begun) = self.search.take().filter(|it| it.destinations.stamp == stamp) {
+            begun
+        } else {
             let find = || Destinations::of_item(catalog, turn.directory, stamp, item).map(Arc::new);
-            Some(QueueSearch::new(known.entry(stamp).or_insert_with(find).clone()?, turn.partition))
-        });
-        let Some(mut search) = search else { return Some(Vec::new()) };
+            let Some(destinations) = known.entry(stamp).or_insert_with(find) else { return Some(Vec::new()) };
+            if !destinations.may_include(turn.partition) {
+                self.note_work(item, destinations);
+                return Some(Vec::new());
+            }
+            QueueSearch::new(Arc::clone(destinations), turn.partition)
+        };
         let affordable = BUDGET_BYTES.get().saturating_sub(turn.spent_bytes) / LOOKUP_BYTES;
         turn.spent_bytes += search.advance(catalog, affordable.max(1)) * LOOKUP_BYTES;
         if search.is_done() {
-            if let SpoolItem::Message { payload, .. } = item {
-                self.unreported_work += spool_work(search.destinations.queue_count.max(1), payload.len());
-            }
-            if self.unreported_work >= SPOOL_WINDOW_MIN.get() / REPORTED_WINDOW_FRACTION {
-                (self.awaited, self.unreported_work) = (stamp, 0);
-            }
+            self.note_work(item, &search.destinations);
             return Some(search.into_copies());
         }
         self.search = Some(search);
         None
+    }
+
+    /// Counts an item even if it affects only other partitions, because its publisher waits for the progress of all.
+    fn note_work(&mut self, item: &SpoolItem, destinations: &Destinations) {
+        if let SpoolItem::Message { payload, .. } = item {
+            self.unreported_work += spool_work(destinations.queue_count.max(1), payload.len());
+        }
+        if self.unreported_work >= SPOOL_WINDOW_MIN.get() / REPORTED_WINDOW_FRACTION {
+            (self.awaited, self.unreported_work) = (destinations.stamp, 0);
+        }
     }
 }
 
@@ -176,6 +187,7 @@ fn take(
     commands: &mut Vec<QueueCommand>,
 ) {
     match item {
+        SpoolItem::Message { .. } | SpoolItem::Lifecycle(_) if copies.is_empty() => {}
         SpoolItem::Fence { node } => commands.push(QueueCommand::Fence(*node, stamp)),
         SpoolItem::Subscribed { session, filters, position } => {
             if let Some(address) = QueueAddress::of(*session).filter(|it| it.partition == turn.partition) {
