@@ -18,11 +18,13 @@ use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queues::spool_table::SpoolItem;
 use crate::domain::catalog::rejection::{Limit, Rejection};
 use crate::domain::catalog::state::{Catalog, not_found};
+use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::{SharedResource, is_small_update};
 use crate::domain::id::DeviceId;
 use crate::domain::label_source::LabelSource;
 use crate::domain::names::Names as _;
-use crate::domain::principal::SpaceId;
+use crate::domain::principal::{Principal, SpaceId};
+use crate::domain::session::SessionId;
 use crate::domain::timestamp::Timestamp;
 
 /// Maximum number of expired messages removed at once, which bounds the time to apply a command.
@@ -182,7 +184,7 @@ impl Catalog {
         publisher_labels: &LabelSource,
     ) -> Result<CanonicalTopic, Rejection> {
         let SetPermanent { space, topic, payload, properties, qos, at, publisher, .. } = input.clone();
-        let canonical = self.storable_topic(&space, &topic, publisher.as_ref())?;
+        let canonical = self.storable_topic(&space, &topic, publisher.as_ref(), input.origin)?;
         // Messages that were retained while the registry had topic rules can still be cleared.
         if canonical.is_custom() && !payload.is_empty() && !self.keeps_retained(&space) {
             return Err(Rejection::NotPermanent { topic });
@@ -250,7 +252,7 @@ impl Catalog {
         space: &SpaceId,
         message: &StoredMessage,
     ) -> Result<(), Rejection> {
-        self.storable_topic(space, &message.topic, message.publishing_device()).map(drop)
+        self.storable_topic(space, &message.topic, message.publishing_device(), None).map(drop)
     }
 
     /// Parses the topic, and checks that it can be stored and that its space, device and publisher exist.
@@ -259,6 +261,7 @@ impl Catalog {
         space: &SpaceId,
         topic: &Arc<str>,
         publisher: Option<&DeviceId>,
+        origin: Option<SessionId>,
     ) -> Result<CanonicalTopic, Rejection> {
         let refused = || Rejection::NotPermanent { topic: Arc::clone(topic) };
         let registry = match space {
@@ -282,7 +285,19 @@ impl Catalog {
         if !canonical.is_permanent() || publisher.is_some() {
             return Err(refused());
         }
-        canonical.device().map_or(Ok(()), |id| existing(id)?.require_own_topics("a twin"))?;
+        let check_owner =
+            || canonical.device().map_or(Ok(()), |id| existing(id)?.require_own_topics("a twin"));
+        // Deleting a device ends its sessions, and its type is fixed. So its own session spares the search for it.
+        let is_of_owner = origin.and_then(|id| self.sessions.get(id)).is_some_and(|session| {
+            session.device_type == DeviceType::Device
+                && matches!(&session.principal, Principal::Device { registry: own, device }
+                    if own == registry && Some(device) == canonical.device())
+        });
+        if is_of_owner {
+            debug_assert!(check_owner().is_ok(), "a session has outlived its device");
+        } else {
+            check_owner()?;
+        }
         Ok(canonical)
     }
 }

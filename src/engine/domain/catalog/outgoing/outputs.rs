@@ -17,7 +17,6 @@ use crate::domain::catalog::resources::registries::check_count;
 use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::fairness::SharedResource;
 use crate::domain::kind::Kind;
-use crate::domain::names::Names as _;
 use crate::domain::output::{Intake, Output, is_client_topic, selects};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
@@ -98,7 +97,7 @@ impl Catalog {
 
     /// Whether an output with this [`Intake`] matches a topic.
     pub fn takes(&self, space: &SpaceId, intake: &Intake, topic: &CanonicalTopic) -> bool {
-        let aliases = topic.device().map(|device| self.aliases_of(device)).unwrap_or_default();
+        let aliases = self.aliases_of_topic(space, topic);
         let settings = self.topic_settings_of(space);
         match intake {
             Intake::Everything => is_client_topic(topic),

@@ -3,6 +3,7 @@
 use imbl::OrdMap;
 use smol_str::SmolStr;
 
+use crate::domain::address::CanonicalTopic;
 use crate::domain::alias::{self, ALIASES_PER_DEVICE_MAX};
 use crate::domain::catalog::entity::{Device, TopicAliases};
 use crate::domain::catalog::rejection::Rejection;
@@ -13,7 +14,7 @@ use crate::domain::interest::Interest;
 use crate::domain::names::Names;
 use crate::domain::pattern::DeviceAttributes;
 use crate::domain::permission::{Side, custom_rights};
-use crate::domain::principal::Principal;
+use crate::domain::principal::{Principal, SpaceId};
 use crate::domain::resolve::TopicOptions;
 use crate::domain::rights::{Rights, Rules};
 use crate::domain::rule_selection::select_filter;
@@ -37,6 +38,16 @@ impl Catalog {
         let (alias, device) = prefix_of(self.index.aliases.get(registry)?, topic)?;
         let target = self.devices.get(device)?.topic_aliases.get(alias)?;
         Some(AliasMatch { alias, target, device })
+    }
+
+    /// The (alias, target) pairs of a topic's device. Does not search the devices of a registry without aliases.
+    pub fn aliases_of_topic(&self, space: &SpaceId, topic: &CanonicalTopic) -> Vec<(&str, &str)> {
+        match (space, topic.device()) {
+            (SpaceId::Registry(registry), Some(device)) if self.index.aliases.contains_key(registry) => {
+                self.aliases_of(device)
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Validates a device's complete new alias map, and replaces `{id}` in the targets (U-T15).
