@@ -189,10 +189,10 @@ pub async fn start(
     first_start::prepare_data_dir(data_dir)?;
     setup::departure::settle(data_dir, !config.cluster.founds_alone()).await?;
     let origin = first_start::NodeOrigin::of(config)?;
-    // One thread would make an unbatched log entry 20% cheaper, but a slow entry would delay heartbeats and leases.
-    let service = Threads::start("service", 2)?;
-    // A handshake storm may use every core. The listeners limit concurrent handshakes.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    // One thread would make an unbatched log entry 20% cheaper, but a slow entry would delay heartbeats and leases.
+    let service = Threads::start("service", (cores / 4).clamp(2, 4))?;
+    // A handshake storm may use every core. The listeners limit concurrent handshakes.
     let acceptor = Threads::start_with_low_priority("acceptor", cores)?;
 
     let shards = shard::shards(config.node.connection_threads);
@@ -200,7 +200,7 @@ pub async fn start(
     let arbiters = start_arbiters(&shards, &config.limits, &forwarding);
     let handles = arbiters.iter().map(Arbiter::handle).collect();
     let peers = Arc::new(Peers::new(shards.clone(), Arc::clone(&forwarding)));
-    let foundation = Foundation::new(shards, Arc::clone(&forwarding), handles);
+    let foundation = Foundation::new(shards, Arc::clone(&forwarding), handles, memory_limit_bytes(config));
     let subscriptions = subscription_settings(&config.limits);
     let effects = store::Effects::new();
     let observer = foundation.observer(&effects, subscriptions.topics);
@@ -327,9 +327,7 @@ fn store_options(
     options.storage = config.queues.storage.clone();
     options.queue_reserve_bytes = config.queues.disk_reserve_bytes;
     options.move_bytes_per_second = config.queues.move_bytes_per_second;
-    let now = rookery_engine::clock::monotonic();
-    options.memory_limit_bytes =
-        rookery_engine::observe::memory::measure(config.node.memory_bytes_max, now).memory.limit_bytes;
+    options.memory_limit_bytes = memory_limit_bytes(config);
     options.verify_interval = config.queues.verify_interval;
     options.node.commit_interval = config.queues.commit_interval;
     options.node.scrub_interval = config.queues.scrub_interval;
@@ -486,6 +484,11 @@ fn start_arbiters(shards: &Shards, limits: &Limits, forwarding: &Arc<Forwarding>
             arbiter
         })
         .collect()
+}
+
+fn memory_limit_bytes(config: &Config) -> u64 {
+    let now = rookery_engine::clock::monotonic();
+    rookery_engine::observe::memory::measure(config.node.memory_bytes_max, now).memory.limit_bytes
 }
 
 fn outbox_limits(limits: &Limits) -> OutboxLimits {

@@ -62,6 +62,7 @@ pub fn operations(
     };
     let environment = Arc::clone(parts.environment);
     let for_traffic = Arc::clone(&environment);
+    let topic_spaces = Arc::clone(&environment.spaces);
     let spaces = move || space_samples(&environment);
     let partitions = parts.store.queues();
     let (queues, drops) = queue_samples::sources(parts.store);
@@ -70,6 +71,7 @@ pub fn operations(
         Arc::new(move || {
             let mut totals = totals(&shards);
             totals.wills_lost += partitions.metrics().discarded_wills.load(Ordering::Relaxed);
+            totals.route_misses += topic_spaces.route_misses.load(Ordering::Relaxed);
             totals.samples()
         }),
         Arc::new(move || forwarding_samples(&all_shards, &forwarding.counters)),

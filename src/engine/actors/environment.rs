@@ -24,6 +24,7 @@ use crate::actors::session::gate::ConnectGate;
 use crate::actors::session::lease::SessionLeases;
 use crate::actors::session::quota_disconnects::QuotaDisconnects;
 use crate::actors::shard::Shards;
+use crate::actors::space::changes::ChangeTable;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
 use crate::budget::MemoryBudget;
@@ -77,10 +78,15 @@ pub struct Foundation {
 }
 
 impl Foundation {
-    /// Space actors run on `arbiters`, which must not be empty.
-    pub fn new(shards: Shards, forwarding: Arc<Forwarding>, arbiters: Vec<ArbiterHandle>) -> Self {
+    /// Space actors run on `arbiters`, which must not be empty. `memory_bytes` is the node's memory limit.
+    pub fn new(
+        shards: Shards,
+        forwarding: Arc<Forwarding>,
+        arbiters: Vec<ArbiterHandle>,
+        memory_bytes: u64,
+    ) -> Self {
         let own_node = OwnNode::default();
-        let spaces = Arc::new(Spaces::new(own_node.clone()));
+        let spaces = Arc::new(Spaces::new(own_node.clone(), ChangeTable::new(memory_bytes)));
         let space_actors = Arc::new(SpaceActors::new(arbiters));
         Self { own_node, shards, forwarding, spaces, space_actors, queue_signals: QueueSignals::default() }
     }

@@ -30,6 +30,8 @@ use crate::actors::routing::fan_out;
 use crate::actors::routing::log_routes::{LogRoute, StoredRoutes};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::Space;
+use crate::actors::space::changes::SubscriberChange;
+use crate::actors::space::shared_subscriptions::ChangedBy;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::SpaceActors;
 use crate::actors::space_actor::messages::{DeviceDeleted, MonitoringStored, SessionDisplaced, WillEnded};
@@ -108,7 +110,8 @@ impl ApplyObserver for Observer {
                 let is_connected = origin.is_some_and(|id| id.node != 0) && session.is_some();
                 match self.live_space(space) {
                     Some(space) if is_connected => {
-                        self.stored_routes.lock().with_route(&space, topic, catalog, follow)
+                        let is_hit = self.stored_routes.lock().with_route(&space, topic, catalog, follow);
+                        self.spaces.route_misses.fetch_add(u64::from(!is_hit), Ordering::Relaxed);
                     }
                     Some(space) => follow(&LogRoute::new(&space, topic, true, catalog)),
                     None => {}
@@ -199,7 +202,9 @@ impl ApplyObserver for Observer {
         self.spaces.note_end(catalog.applied_index());
         self.spaces.note_will(None, catalog.last_will_index());
         let groups = catalog.shared_subscriptions().map(|group| QueueId::of(group.session.id));
-        groups.chain(self.spaces.groups.ids()).for_each(|id| self.shared_subscription_changed(catalog, id));
+        groups
+            .chain(self.spaces.groups.ids())
+            .for_each(|id| self.update_group(catalog, id, ChangedBy::Anything));
         self.rebuild(catalog);
         self.close_what_has_ended(catalog);
         self.close_past_epochs(catalog);
@@ -212,7 +217,7 @@ impl ApplyObserver for Observer {
 
 impl Observer {
     fn members_changed(&self, catalog: &Catalog, session: &Session) {
-        self.shared_subscription_changed(catalog, QueueId::of(session.id));
+        self.update_group(catalog, QueueId::of(session.id), ChangedBy::Command);
         let space = self.spaces.space(&session.principal.space());
         // The permissions depend on the claims of all members.
         if session.principal.device().is_some()
@@ -336,8 +341,8 @@ impl Observer {
         }
     }
 
-    fn shared_subscription_changed(&self, catalog: &Catalog, id: QueueId) {
-        self.spaces.groups.update(id, catalog, self.own_node.get());
+    fn update_group(&self, catalog: &Catalog, id: QueueId, cause: ChangedBy) {
+        self.spaces.groups.update(id, catalog, self.own_node.get(), cause);
         self.shards.iter().for_each(|shard| shard.control(Control::SharedSubscriptionChanged(id)));
     }
 
@@ -383,6 +388,7 @@ impl Observer {
             .filter_map(|(filter, options)| Some((interest(filter)?, Grant::new(*options, session.version))))
             .collect();
         space.change(session.id, &gone, &new);
+        space.invalidate([SubscriberChange::Options(session.id)]);
         let select_changed = || {
             let names = catalog.with_client(session.credential.labels(), session.client_id_value());
             let grants = added.iter().map(|(filter, it)| (filter.as_str(), Grant::new(*it, session.version)));
@@ -416,10 +422,10 @@ impl Observer {
         }
     }
 
-    /// Invalidates routes, which cache the connection of a persistent session.
+    /// Invalidates the routes that cache the connection of a persistent session, or that it is offline.
     fn attachment_changed(&self, session: &Session) {
         if let Some(space) = self.space_of_subscriber(session) {
-            space.names_changed();
+            space.invalidate([SubscriberChange::Attachment(session.id)]);
         }
     }
 
@@ -461,7 +467,7 @@ impl Observer {
         let is_swept =
             |member: &SessionId| catalog.is_swept(catalog.connection_of(*member).unwrap_or(*member));
         for group in catalog.shared_subscriptions().filter(|group| group.members.iter().any(is_swept)) {
-            self.shared_subscription_changed(catalog, QueueId::of(group.session.id));
+            self.update_group(catalog, QueueId::of(group.session.id), ChangedBy::Anything);
         }
         self.spaces.all().iter().for_each(|space| space.names_changed());
         let Some(node) = self.own_node.get() else { return };
@@ -583,3 +589,7 @@ fn watches_presence(session: &Session, topics: TopicOptions) -> bool {
 #[cfg(test)]
 #[path = "observer_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "observer_model_tests.rs"]
+mod model_tests;

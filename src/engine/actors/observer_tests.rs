@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::actors::routing::lookup;
+use crate::actors::space::changes::ChangeTable;
 use crate::domain::catalog::{ChangeSubscriptions, Command};
 use crate::domain::device_type::DeviceType;
 use crate::domain::sleeping_fleet::SleepingFleet;
@@ -9,11 +10,11 @@ use crate::domain::sleeping_fleet::{self, BROADCAST, NODE, broadcast_topic};
 use crate::domain::subscription::Subscriptions;
 use crate::domain::visits;
 
-fn observer(system: &actix_rt::SystemRunner) -> Observer {
+pub(super) fn observer(system: &actix_rt::SystemRunner) -> Observer {
     let own_node = OwnNode::default();
     own_node.set(NODE);
     Observer {
-        spaces: Arc::new(Spaces::new(own_node.clone())),
+        spaces: Arc::new(Spaces::new(own_node.clone(), ChangeTable::default())),
         own_node,
         shards: crate::actors::shard::shards(1),
         space_actors: Arc::new(SpaceActors::new(vec![

@@ -88,16 +88,23 @@ impl Pattern {
         in_scope && levels_match(&self.suffix, topic.suffix())
     }
 
+    /// The levels before the suffix.
+    fn scope_levels(&self) -> Option<[&str; 2]> {
+        Some(match &self.scope {
+            Scope::Device(device) => [DEVICES, device.as_str()],
+            Scope::EveryDevice => [DEVICES, "+"],
+            Scope::Registry(registry) => [REGISTRIES, registry.as_str()],
+            Scope::Monitoring(device) => [MONITORING, device.as_str()],
+            Scope::EveryMonitoring => [MONITORING, "+"],
+            Scope::Lifecycle | Scope::Custom => return None,
+        })
+    }
+
     /// The pattern as a canonical MQTT filter.
     pub(super) fn text(&self) -> String {
-        let suffix = &self.suffix;
-        match &self.scope {
-            Scope::Device(device) => format!("{DEVICES}/{device}/{suffix}"),
-            Scope::EveryDevice => format!("{DEVICES}/+/{suffix}"),
-            Scope::Registry(registry) => format!("{REGISTRIES}/{registry}/{suffix}"),
-            Scope::Monitoring(device) => format!("{MONITORING}/{device}/{suffix}"),
-            Scope::EveryMonitoring => format!("{MONITORING}/+/{suffix}"),
-            Scope::Lifecycle | Scope::Custom => suffix.to_string(),
+        match self.scope_levels() {
+            Some([first, second]) => format!("{first}/{second}/{}", self.suffix),
+            None => self.suffix.to_string(),
         }
     }
 
@@ -199,6 +206,17 @@ impl AliasReader {
     }
 }
 
+/// A set of canonical topics that an [`Interest`] may match.
+#[derive(Debug, Clone, Copy)]
+pub enum Reach<'a> {
+    /// The topics of a canonical filter, which consists of the optional first two levels and the rest.
+    Pattern(Option<[&'a str; 2]>, &'a str),
+    /// Any topic of a device, through its aliases.
+    Device(&'a DeviceId),
+    /// Any topic of the space.
+    Space,
+}
+
 /// A filter after resolution and narrowing: the unit that the subscription index stores.
 ///
 /// An interest depends only on the principal, the filter and the options. It stays valid when devices or aliases
@@ -229,10 +247,25 @@ impl Interest {
         self.alias_target.as_ref().map(ToString::to_string)
     }
 
-    /// The device of the patterns with [`Scope::Device`], and their suffixes. No filter narrows to two devices.
-    pub(super) fn device_patterns(&self) -> Option<(&DeviceId, impl Iterator<Item = &SmolStr>)> {
-        let patterns = self.patterns.iter().filter_map(|pattern| match &pattern.scope {
-            Scope::Device(device) => Some((device, &pattern.suffix)),
+    /// Covers every topic that the interest can match, whatever the aliases are.
+    pub fn reach(&self) -> impl Iterator<Item = Reach<'_>> {
+        let patterns = self.patterns.iter().map(|it| Reach::Pattern(it.scope_levels(), it.suffix.as_str()));
+        patterns.chain(self.aliases.as_ref().map(|reader| match reader {
+            AliasReader::Registry => Reach::Space,
+            AliasReader::Device(device) => Reach::Device(device),
+        }))
+    }
+
+    /// The device of the patterns with [`Scope::Device`], and the suffixes of those whose kind goes in this direction.
+    /// No filter narrows to two devices.
+    pub(super) fn device_patterns(
+        &self,
+        is_from_device: bool,
+    ) -> Option<(&DeviceId, impl Iterator<Item = &SmolStr>)> {
+        let patterns = self.patterns.iter().filter_map(move |pattern| match &pattern.scope {
+            Scope::Device(device) if pattern.kind().is_some_and(Kind::is_from_device) == is_from_device => {
+                Some((device, &pattern.suffix))
+            }
             _ => None,
         });
         let (device, _) = patterns.clone().next()?;

@@ -74,7 +74,7 @@ impl World {
         let forwarding = Arc::new(Forwarding::new(usize::MAX));
         forwarding.connect(Sink);
         shard::install(0, &shards, limits(), Arc::clone(&forwarding), activity::report);
-        let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()]);
+        let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()], u64::MAX);
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
         let mut options = StoreOptions::new(data.path().join("raft"), "instructions".to_owned());

@@ -249,7 +249,7 @@ impl LiveSession {
     ) -> Option<usize> {
         let (route, settings) = (self.last_route.get()?, &environment.settings);
         let targets = route.verbatim_targets(version)?;
-        if route.epochs != self.space.epochs() || self.rate(settings).is_some() || !self.logged.is_empty() {
+        if !route.is_valid_in(&self.space) || self.rate(settings).is_some() || !self.logged.is_empty() {
             return None;
         }
         let payload_bytes_max = settings.payload_bytes_max.min(COPIED_PAYLOAD_BYTES_MAX.get());

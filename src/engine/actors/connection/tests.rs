@@ -83,7 +83,7 @@ impl World {
         let links = FakeLinks::default();
         let forwarding = links.forwarding(BACKLOG_BYTES_MAX);
         shard::install(0, &shards, LIMITS, Arc::clone(&forwarding), activity::report);
-        let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()]);
+        let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()], u64::MAX);
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
         let options = StoreOptions::new(temporary.path().join("raft"), "test".to_owned());

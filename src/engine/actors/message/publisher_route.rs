@@ -6,7 +6,7 @@ use rookery_thresholds::Threshold;
 
 use super::route::Route;
 use super::route_cache::Cacheable;
-use crate::actors::space::SpaceEpochs;
+use crate::actors::space::Space;
 use crate::domain::label_source::LabelSource;
 use crate::domain::principal::Principal;
 
@@ -28,8 +28,8 @@ impl Cacheable for PublisherRoute {
         self.bytes + self.labels.topics().bytes()
     }
 
-    fn epochs(&self) -> SpaceEpochs {
-        self.route.epochs
+    fn is_valid_in(&self, space: &Space) -> bool {
+        self.route.is_valid_in(space)
     }
 }
 

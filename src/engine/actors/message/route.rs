@@ -7,9 +7,10 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
+use crate::actors::space::Space;
+use crate::actors::space::changes::RouteValidity;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscription;
 use crate::actors::space::traffic::TenantKey;
-use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::device_command::MailboxUse;
 use crate::domain::memory::DELIVERY_BYTES;
@@ -32,7 +33,7 @@ pub struct Route {
     pub(crate) published_as: Box<str>,
     pub(crate) space: SpaceId,
     pub(crate) tenant: TenantKey,
-    pub(crate) epochs: SpaceEpochs,
+    pub(crate) validity: RouteValidity,
     /// The canonical topic that `published_as` resolves to.
     pub topic: CanonicalTopic,
     /// Whether RETAIN has an effect: this is a custom topic, and its space keeps retained messages.
@@ -300,8 +301,14 @@ impl Route {
     #[inline]
     pub fn is_current(&self, topic: &str, qos: QoS, space: &Space) -> bool {
         &*self.published_as == topic
-            && self.epochs == space.epochs()
+            && self.is_valid_in(space)
             && self.queued.as_ref().is_none_or(|queued| queued.listed >= ListedQueues::needed_for(qos))
+    }
+
+    /// Whether no change has affected the route. `space` must be the route's own.
+    #[inline]
+    pub fn is_valid_in(&self, space: &Space) -> bool {
+        self.validity.is_current(space, || self.topic.as_str())
     }
 
     /// Whether a message goes through the Raft log, which stores it.
@@ -389,14 +396,15 @@ impl Route {
     #[cfg(test)]
     pub fn to_nodes(space: SpaceId, topic: &str, nodes: &[(u64, QoS)]) -> Self {
         let remotes = nodes.iter().map(|(node_id, qos)| Remote::new(*node_id, (*qos).into())).collect();
-        let (epochs, topic) = (SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::custom(topic));
+        let (epochs, topic) =
+            (crate::actors::space::SpaceEpochs { index: 0, names: 0 }, CanonicalTopic::custom(topic));
         let published_as = topic.as_str().into();
         let (names, groups) = Default::default();
         Self {
             published_as,
             space,
             tenant: TenantKey::default(),
-            epochs,
+            validity: RouteValidity::until_any_change(epochs),
             topic,
             retains: false,
             is_logged: false,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use rookery_thresholds::Threshold;
 
-use crate::actors::space::{Space, SpaceEpochs};
+use crate::actors::space::Space;
 use crate::domain::memory::MemoryUse;
 
 /// The number of routes and remembered hashes in one cache.
@@ -47,7 +47,8 @@ impl RouteLimits {
 pub trait Cacheable {
     /// An estimate of the memory that the route holds.
     fn bytes(&self) -> usize;
-    fn epochs(&self) -> SpaceEpochs;
+    /// Whether the route is still valid. `space` must be the route's own.
+    fn is_valid_in(&self, space: &Space) -> bool;
 }
 
 /// The hash of a publisher and a topic. Different topics can have the same key, so a lookup checks what it finds.
@@ -147,7 +148,7 @@ impl<R: Cacheable> RouteCache<R> {
         }
         if uptime_s >= self.swept_at_s + SWEEP_INTERVAL_S {
             self.swept_at_s = uptime_s;
-            self.drop_routes(|it| it.space.upgrade().is_none_or(|space| space.epochs() != it.route.epochs()));
+            self.drop_routes(|it| it.space.upgrade().is_none_or(|space| !it.route.is_valid_in(&space)));
         }
     }
 
@@ -191,6 +192,7 @@ impl<R: Cacheable> RouteCache<R> {
 mod tests {
     use super::*;
     use crate::actors::address::own_node::OwnNode;
+    use crate::actors::space::SpaceEpochs;
     use crate::domain::sleeping_fleet;
 
     const MIB: usize = 1 << 20;
@@ -200,8 +202,8 @@ mod tests {
             self.0
         }
 
-        fn epochs(&self) -> SpaceEpochs {
-            self.1
+        fn is_valid_in(&self, space: &Space) -> bool {
+            self.1 == space.epochs()
         }
     }
 
@@ -221,7 +223,12 @@ mod tests {
             cache.maintain(limits(10), 0);
             Self {
                 cache,
-                space: Arc::new(Space::new(sleeping_fleet::space(), OwnNode::default(), Arc::default())),
+                space: Arc::new(Space::new(
+                    sleeping_fleet::space(),
+                    OwnNode::default(),
+                    Arc::default(),
+                    Arc::default(),
+                )),
             }
         }
 

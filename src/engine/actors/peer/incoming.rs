@@ -3,6 +3,7 @@
 //! Only local sessions get the messages. The publisher's node forwards them to all other nodes itself.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::actors::forward::wire::{AssignedFrame, ChunkError, ChunkFrame, ChunkReader};
 use crate::actors::message::route::NameTargets;
@@ -22,7 +23,6 @@ use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::topic::validate_topic_name;
-use crate::store::CatalogHandle;
 
 /// Routes the chunks of one link, and caches the routes between chunks.
 #[derive(Default)]
@@ -103,7 +103,9 @@ impl ChunkRouter {
                 }
                 ChunkFrame::Congestion => unpacked.congested = Some(Vec::new()),
                 ChunkFrame::Topic(topic) => {
-                    topics.push(space.as_ref().and_then(|space| route_of(&mut cache, space, topic, catalog)));
+                    topics.push(
+                        space.as_ref().and_then(|space| route_of(&mut cache, space, topic, dispatcher)),
+                    );
                 }
                 ChunkFrame::LastAttached(index) => {
                     // Omit the persistent sessions that have connected since the publisher's node computed its route.
@@ -166,14 +168,16 @@ fn route_of(
     cache: &mut RouteCache<Arc<LocalRoute>>,
     space: &Arc<Space>,
     topic: &str,
-    catalog: &CatalogHandle,
+    Dispatcher { spaces, catalog, .. }: &Dispatcher,
 ) -> Option<Arc<LocalRoute>> {
     let key = cache.key((space.id.as_str(), topic));
     if let Some(route) = cache.get(key)
-        && (&route.space, route.topic.as_str(), route.epochs()) == (&space.id, topic, space.epochs())
+        && (&route.space, route.topic.as_str()) == (&space.id, topic)
+        && route.is_valid_in(space)
     {
         return Some(Arc::clone(route));
     }
+    spaces.route_misses.fetch_add(1, Ordering::Relaxed);
     let route = Arc::new(lookup::matching(space, canonical(&space.id, topic)?, topic, catalog).into());
     cache.insert(key, Arc::clone(&route), space);
     Some(route)

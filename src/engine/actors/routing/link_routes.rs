@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 use crate::actors::message::route::{NameTargets, Route};
 use crate::actors::message::route_cache::{Cacheable, RouteCache};
-use crate::actors::space::SpaceEpochs;
+use crate::actors::space::Space;
+use crate::actors::space::changes::RouteValidity;
 use crate::actors::space::traffic::TenantKey;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::principal::SpaceId;
@@ -19,20 +20,20 @@ pub struct LocalRoute {
     pub topic: CanonicalTopic,
     /// As in [`Route`].
     pub last_attached: u64,
-    epochs: SpaceEpochs,
+    validity: RouteValidity,
     names: Vec<NameTargets>,
     /// Replaces `names` for QoS 1 and 2 if the topic has queues.
     without_queues: Option<Vec<NameTargets>>,
 }
 
 impl From<Route> for LocalRoute {
-    fn from(Route { space, tenant, topic, last_attached, epochs, names, queued, .. }: Route) -> Self {
+    fn from(Route { space, tenant, topic, last_attached, validity, names, queued, .. }: Route) -> Self {
         Self {
             space,
             tenant,
             topic,
             last_attached,
-            epochs,
+            validity,
             names,
             without_queues: queued.map(|it| it.direct.names),
         }
@@ -53,8 +54,9 @@ impl Cacheable for Arc<LocalRoute> {
         size_of::<LocalRoute>() + self.topic.as_str().len() + names.map(NameTargets::bytes).sum::<usize>()
     }
 
-    fn epochs(&self) -> SpaceEpochs {
-        self.epochs
+    #[inline]
+    fn is_valid_in(&self, space: &Space) -> bool {
+        self.validity.is_current(space, || self.topic.as_str())
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::actors::message::route::Route;
 use crate::actors::message::route_cache::{Cacheable, RouteCache};
 use crate::actors::routing::lookup;
-use crate::actors::space::{Space, SpaceEpochs};
+use crate::actors::space::Space;
+use crate::actors::space::changes::RouteValidity;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
 use crate::domain::principal::SpaceId;
@@ -21,20 +22,19 @@ pub struct LogRoute {
     pub queue_count: usize,
     space: SpaceId,
     topic: Arc<str>,
-    epochs: SpaceEpochs,
+    validity: RouteValidity,
 }
 
 impl LogRoute {
     /// The caller holds the catalog's lock.
     pub fn new(space: &Space, topic: &CanonicalTopic, is_queued: bool, catalog: &Catalog) -> Self {
-        let epochs = space.epochs();
-        let (route, queue_count) = lookup::matching_here(space, topic, is_queued, catalog);
+        let (route, queue_count, validity) = lookup::matching_here(space, topic, is_queued, catalog);
         Self {
             connections: route.map(Box::new),
             queue_count,
             space: space.id.clone(),
             topic: topic.shared(),
-            epochs,
+            validity,
         }
     }
 }
@@ -44,8 +44,8 @@ impl Cacheable for LogRoute {
         self.topic.len() + self.connections.as_ref().map_or(0, |route| route.bytes())
     }
 
-    fn epochs(&self) -> SpaceEpochs {
-        self.epochs
+    fn is_valid_in(&self, space: &Space) -> bool {
+        self.validity.is_current(space, || &*self.topic)
     }
 }
 
@@ -60,23 +60,25 @@ impl Default for StoredRoutes {
 
 impl StoredRoutes {
     /// Calls `follow` with the route of a stored message. The space's epochs must reflect `catalog`, which they do not
-    /// while the observer has yet to see an event of the current command.
+    /// while the observer has yet to see an event of the current command. Returns whether the route was cached.
     pub fn with_route(
         &mut self,
         space: &Arc<Space>,
         topic: &CanonicalTopic,
         catalog: &Catalog,
         follow: impl FnOnce(&LogRoute),
-    ) {
+    ) -> bool {
         let key = self.0.key((&space.id, topic.as_str()));
         if let Some(known) = self.0.get(key)
-            && known.epochs == space.epochs()
             && (&known.space, &*known.topic) == (&space.id, topic.as_str())
+            && known.is_valid_in(space)
         {
-            return follow(known);
+            follow(known);
+            return true;
         }
         let route = LogRoute::new(space, topic, true, catalog);
         follow(&route);
         self.0.insert(key, route, space);
+        false
     }
 }

@@ -1,7 +1,7 @@
 //! Computes and caches the [`Route`] of a topic.
 //!
-//! A route is computed from the catalog (names) and the space's index (subscriptions) and kept per thread while the
-//! space's epochs are unchanged. On a hit a publish costs one comparison and two atomic loads; nothing is locked.
+//! A route is computed from the catalog (names) and the space's index (subscriptions) and kept per thread until a
+//! change affects it ([`crate::actors::space::changes`]). A hit takes no lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -18,6 +18,7 @@ use crate::actors::message::route::{
     SharedSubscriptionTarget,
 };
 use crate::actors::shard::ShardState;
+use crate::actors::space::changes::RouteValidity;
 use crate::actors::space::{Space, SpaceEpochs};
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::Catalog;
@@ -53,8 +54,8 @@ pub fn find(
     // The publisher implies the space. Routes of a deleted space fail the epoch check.
     let key = shard.routes.key((principal.id(), labels, topic));
     if let Some(cached) = shard.routes.get(key)
-        && cached.route.is_current(topic, qos, space)
         && (&cached.publisher, &cached.labels) == (principal, labels)
+        && cached.route.is_current(topic, qos, space)
         && cached.route.client_id.as_ref().is_none_or(|needed| **needed == client_id)
     {
         return Ok((Rc::clone(&cached.route), LastRoute::new(cached)));
@@ -131,6 +132,12 @@ fn compute_with(
     Ok(route)
 }
 
+/// As [`matching`] with all queues, for tests that have no store.
+#[cfg(test)]
+pub(crate) fn matching_in(space: &Space, topic: &CanonicalTopic, catalog: &Catalog) -> Route {
+    finish(space, topic.as_str(), begin(space, topic.clone(), topic.as_str(), ListedQueues::All, catalog))
+}
+
 /// The route of a canonical topic, for messages without RETAIN that the caller does not queue.
 pub fn matching(space: &Space, topic: CanonicalTopic, published_as: &str, catalog: &CatalogHandle) -> Route {
     finish(
@@ -188,14 +195,17 @@ fn finish(space: &Space, published_as: &str, begun: ControlFlow<Route, Box<Defer
 /// subscriptions with a queue get it from there instead. `None` if no subscriber can be on this node. The caller holds
 /// the catalog's lock.
 ///
-/// Also returns the number of subscribers that are omitted because they get the message through a queue.
+/// Also returns the number of subscribers that are omitted because they get the message through a queue, and the
+/// validity of both results.
 pub fn matching_here(
     space: &Space,
     topic: &CanonicalTopic,
     is_queued: bool,
     catalog: &Catalog,
-) -> (Option<Route>, usize) {
+) -> (Option<Route>, usize, RouteValidity) {
     let (epochs, mut found) = (space.epochs(), space.matches(topic, catalog));
+    let mut validity = RouteValidity::until_any_change(epochs);
+    validity.narrow_to(space, &found);
     let mut queue_count = 0;
     if is_queued {
         for group in &mut found.groups {
@@ -211,7 +221,7 @@ pub fn matching_here(
         let online = without_offline(&found, catalog);
         to_online((space, epochs), topic, topic.as_str(), (&online, |_, _| true), u64::MAX, catalog)
     });
-    (route, queue_count)
+    (route, queue_count, validity)
 }
 
 /// The route to the connected applications that subscribe to a monitoring topic.
@@ -253,10 +263,15 @@ fn to_subscribers(
     // Persistent sessions and shared subscriptions sort first.
     let is_persistent =
         |group: &NameGroup<SessionId>| group.targets.first().is_some_and(|(it, _)| it.node == 0);
-    if found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog) {
-        return with_queues((space, epochs), &topic, published_as, found, listed, u64::MAX, catalog);
-    }
-    to_connections((space, epochs), topic, published_as, &found.groups, catalog)
+    let has_queues =
+        found.groups.iter().any(is_persistent) || catalog.has_outputs() && is_taken(space, &topic, catalog);
+    let mut route = if has_queues {
+        with_queues((space, epochs), &topic, published_as, found, listed, u64::MAX, catalog)
+    } else {
+        to_connections((space, epochs), topic, published_as, &found.groups, catalog)
+    };
+    route.validity.narrow_to(space, found);
+    route
 }
 
 /// Whether any output matches the topic.
@@ -397,7 +412,7 @@ fn to_connections(
         published_as,
         space: space.id.clone(),
         tenant: space.tenant(),
-        epochs,
+        validity: RouteValidity::until_any_change(epochs),
         is_logged: topic.is_permanent(),
         topic,
         retains: false,

@@ -9,7 +9,7 @@ use crate::domain::visits;
 fn indexed(fleet: &SleepingFleet) -> Space {
     let own_node = OwnNode::default();
     own_node.set(NODE);
-    let space = Space::new(sleeping_fleet::space(), own_node, Arc::default());
+    let space = Space::new(sleeping_fleet::space(), own_node, Arc::default(), Arc::default());
     for session in fleet.catalog.all_persistent_sessions().map(|row| row.session()) {
         let (filter, granted) = session.grants().next().unwrap();
         let interest = resolve::granted(&session.principal, filter, TopicOptions::default()).unwrap();

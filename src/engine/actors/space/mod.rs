@@ -2,12 +2,14 @@
 //! counters that invalidate cached routes.
 //!
 //! - [`table`] holds the spaces in use, [`traffic`] counts the load of each, and [`waits`] their waits for memory.
+//! - [`changes`] tells which routes a change of subscribers affects.
 //! - [`reindex`] updates the index after topic rules change.
 //! - [`shared_subscriptions`] has the members of shared subscriptions.
 //! - [`presence`] collects the monitoring messages that are due for applications.
 //! - [`seen`] deduplicates QoS 2 messages for clean sessions.
 //! - [`connection_share`] divides the node's connection limit between spaces.
 
+pub mod changes;
 pub mod connection_share;
 pub mod presence;
 pub mod reindex;
@@ -27,6 +29,7 @@ use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use crate::actors::address::own_node::OwnNode;
+use crate::actors::space::changes::{ChangeKey, ChangeTable, SubscriberChange};
 use crate::actors::space::reindex::Reindexing;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::traffic::{TenantKey, Traffic};
@@ -50,12 +53,12 @@ use crate::store::queues::QueueAllowance;
 
 const LOG_TARGET: &str = "rookery::actors::space";
 
-/// The versions of a space's state. A cached route is valid while both are unchanged.
+/// The versions of a space's state. A cached route is valid at least while both are unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpaceEpochs {
-    /// Changes with every change of the subscription index.
+    /// The number of the space's latest [`SubscriberChange`], which invalidates only the routes that it can affect.
     pub index: u64,
-    /// Changes whenever a device, alias or rule of the space is added, changed or removed.
+    /// Advances when all routes become invalid, for example because a device, alias or rule has changed.
     pub names: u64,
 }
 
@@ -100,6 +103,8 @@ pub struct Space {
     own_node: OwnNode,
     index: RwLock<SubscriptionIndex<SessionId>>,
     reindexing: Reindexing,
+    changes: Arc<ChangeTable>,
+    key: ChangeKey,
     index_epoch: AtomicU64,
     names_epoch: AtomicU64,
     /// The number of subscriptions to monitoring topics, on all nodes.
@@ -121,8 +126,15 @@ fn reads_presence(id: SessionId, catalog: &Catalog) -> bool {
 
 impl Space {
     /// A space without subscriptions, on the given node.
-    pub fn new(id: SpaceId, own_node: OwnNode, groups: Arc<LiveSharedSubscriptions>) -> Self {
+    pub fn new(
+        id: SpaceId,
+        own_node: OwnNode,
+        groups: Arc<LiveSharedSubscriptions>,
+        changes: Arc<ChangeTable>,
+    ) -> Self {
         Self {
+            key: ChangeKey::of_space(&id),
+            changes,
             id,
             groups,
             traffic: Arc::default(),
@@ -170,7 +182,6 @@ impl Space {
     /// Changes the subscriptions of a session: removals first, then additions. For the observer only, which holds the
     /// catalog's lock: that lock is always taken before the one of the index.
     pub fn change(&self, session: SessionId, removed: &[Interest], added: &[(Interest, Grant)]) {
-        // An empty change must not invalidate all cached routes of the space.
         if removed.is_empty() && added.is_empty() {
             return;
         }
@@ -185,17 +196,33 @@ impl Space {
             monitoring += usize::from(is_new && interest.is_monitoring());
         }
         self.monitoring.store(monitoring, Ordering::Relaxed);
-        self.index_epoch.fetch_add(1, Ordering::Release);
+        let interests = removed.iter().chain(added.iter().map(|(interest, _)| interest));
+        self.invalidate(interests.flat_map(Interest::reach).map(SubscriberChange::Interest));
+    }
+
+    /// Invalidates the cached routes that these changes can affect. For the observer only, like [`Self::change`].
+    pub fn invalidate<'a>(&self, changes: impl IntoIterator<Item = SubscriberChange<'a>>) {
+        let (number, affects_all) = self.changes.record(self.key, changes.into_iter());
+        // During a pass, routes omit some subscribers that the index lists, and so do not record them.
+        if affects_all || self.reindexing.is_running() {
+            self.names_changed();
+        }
+        self.index_epoch.store(number, Ordering::Release);
+    }
+
+    fn selection_changed(&self, index: &SubscriptionIndex<SessionId>, patterns: &[SmolStr]) {
+        if !patterns.is_empty() {
+            self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
+            self.invalidate(patterns.iter().map(|pattern| SubscriberChange::Selection(pattern.as_str())));
+        }
     }
 
     /// Replaces what a session receives because of the topic rules. For the observer only, like [`Self::change`].
     pub fn select(&self, session: SessionId, selection: SessionSelection) {
         self.reindexing.skip(session);
         let mut index = self.index.write();
-        if index.select(session, selection) {
-            self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
-            self.index_epoch.fetch_add(1, Ordering::Release);
-        }
+        let changed = index.select(session, selection);
+        self.selection_changed(&index, &changed);
     }
 
     /// As [`Self::select`], for some filters of a session. Returns false if the caller must select all of them instead.
@@ -205,10 +232,9 @@ impl Space {
             return false;
         }
         let mut index = self.index.write();
-        let is_done = index.select_filters(session, filters);
-        self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
-        self.index_epoch.fetch_add(1, Ordering::Release);
-        is_done
+        let Some(changed) = index.select_filters(session, filters) else { return false };
+        self.selection_changed(&index, &changed);
+        true
     }
 
     /// Runs [`Self::select`] in the background for all sessions of a registry, with the topic rules in `catalog`.
@@ -238,7 +264,7 @@ impl Space {
                 index.swap_custom(&mut fresh, changed.iter().copied());
                 self.is_monitored_by_rule.store(index.has_monitoring_entries(), Ordering::Relaxed);
             });
-            self.index_epoch.fetch_add(1, Ordering::Release);
+            self.names_changed();
         }
     }
 
@@ -255,13 +281,12 @@ impl Space {
         let old = std::mem::replace(&mut *index, fresh);
         self.is_monitored_by_rule.store(false, Ordering::Relaxed);
         self.monitoring.store(monitoring, Ordering::Relaxed);
-        self.index_epoch.fetch_add(1, Ordering::Release);
         self.names_changed();
         drop(index);
         drop(old);
     }
 
-    /// Invalidates the space's cached routes. Called while a change that affects them is applied to the catalog.
+    /// Invalidates all cached routes of the space. Called while a change that affects them is applied to the catalog.
     pub fn names_changed(&self) {
         self.names_epoch.fetch_add(1, Ordering::Release);
     }
@@ -285,7 +310,7 @@ impl Space {
 
     #[inline]
     fn all_matches(&self, topic: &CanonicalTopic, catalog: &Catalog) -> Matches<SessionId> {
-        let aliases = topic.device().map(|device| catalog.aliases_of(device)).unwrap_or_default();
+        let aliases = catalog.aliases_of_topic(&self.id, topic);
         let is_reindexing = self.reindexing.is_running();
         let mut found = Matches::default();
         let settings = || catalog.topic_settings_of(&self.id);
@@ -406,6 +431,16 @@ mod tests {
     use crate::domain::visits;
     use crate::mqtt::qos::QoS;
 
+    #[test]
+    fn any_change_during_a_pass_invalidates_all_routes() {
+        let space = Space::new(space(), OwnNode::default(), Arc::default(), Arc::default());
+        for expected in [0, 1] {
+            space.invalidate([SubscriberChange::Options(connection(0))]);
+            assert_eq!(space.epochs().names, expected);
+            space.reindexing.request(&Catalog::new());
+        }
+    }
+
     /// Every SUBSCRIBE to a config or state visited all commands of the cluster, under the catalog's write lock.
     #[test]
     fn the_snapshot_for_a_subscribe_visits_no_commands_of_other_devices() {
@@ -413,7 +448,7 @@ mod tests {
             let mut fleet = SleepingFleet::new(devices, QoS::AtMostOnce);
             (0..devices).for_each(|device| fleet.send_command(device));
             fleet.broadcast("on".into());
-            let space = Space::new(space(), OwnNode::default(), Arc::default());
+            let space = Space::new(space(), OwnNode::default(), Arc::default(), Arc::default());
             let snapshot = space.snapshot_at_change(connection(0));
             let (work, ()) = visits::during(|| space.keep_snapshot(connection(0), &fleet.catalog));
             fleet.broadcast("off".into());

@@ -1,6 +1,6 @@
 //! A view of the cluster's shared subscriptions and their connected members, for routing.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -49,6 +49,10 @@ pub struct LiveSharedSubscription {
     pub partitions: u16,
     /// The connected members in join order, which is the same on all nodes.
     pub members: Vec<ConnectedMember>,
+    /// All members in join order, including offline ones.
+    sessions: Vec<SessionId>,
+    /// The shards of this node that have a member.
+    shards: Vec<u16>,
     /// The round-robin position. All publishers on the node share it, or each would start with the first member.
     turn: AtomicUsize,
 }
@@ -62,10 +66,25 @@ impl LiveSharedSubscription {
     #[cfg(test)]
     pub fn without_queue(principal: Principal, members: Vec<ConnectedMember>) -> Self {
         let (labels, turn) = (LabelSource::default(), AtomicUsize::new(0));
-        Self { id: QueueId(1), principal, labels, partitions: 0, members, turn }
+        Self {
+            id: QueueId(1),
+            principal,
+            labels,
+            partitions: 0,
+            members,
+            sessions: Vec::new(),
+            shards: Vec::new(),
+            turn,
+        }
     }
 
-    fn new(group: &SharedSubscription, catalog: &Catalog, own_node: Option<u32>, turn: usize) -> Self {
+    /// `known` is the snapshot of all members but the last, if none of them has changed since.
+    fn new(
+        group: &SharedSubscription,
+        catalog: &Catalog,
+        own_node: Option<u32>,
+        known: Option<&Self>,
+    ) -> Self {
         let member = |id: &SessionId| {
             let connection = catalog.connection(catalog.connection_of(*id).unwrap_or(*id))?;
             let options = catalog.session(*id)?.subscriptions.get(group.filter())?;
@@ -78,21 +97,44 @@ impl LiveSharedSubscription {
                 options,
             })
         };
+        let (mut members, mut shards) =
+            known.map(|it| (it.members.clone(), it.shards.clone())).unwrap_or_default();
+        let new = &group.members[known.map_or(0, |it| it.sessions.len())..];
+        for connected in new.iter().filter_map(member) {
+            if connected.node_id.is_none() && !shards.contains(&connected.slot.shard) {
+                shards.push(connected.slot.shard);
+            }
+            members.push(connected);
+        }
+        let labels = match known.filter(|it| it.principal.device().is_some()) {
+            Some(known) => {
+                let sessions = new.iter().filter_map(|id| catalog.session(*id));
+                sessions.fold(known.labels.clone(), |all, it| all.intersect(it.credential.labels()))
+            }
+            None => catalog.subscriber_labels(&group.session),
+        };
         Self {
             id: QueueId::of(group.session.id),
             principal: group.session.principal.clone(),
-            labels: catalog.subscriber_labels(&group.session),
+            labels,
             partitions: group.queued_since.map_or(0, |_| catalog.partition_count()),
-            members: group.members.iter().filter_map(member).collect(),
-            turn: AtomicUsize::new(turn),
+            members,
+            sessions: group.members.clone(),
+            shards,
+            turn: AtomicUsize::new(0),
         }
+    }
+
+    /// Whether one session has joined `group` since this snapshot, and nothing else has changed. Only a SUBSCRIBE adds
+    /// a member, and it affects no other, except by displacing it. Sessions that wait for their removal end unnoticed.
+    fn lacks_only_last(&self, group: &SharedSubscription, catalog: &Catalog) -> bool {
+        !catalog.has_endings() && group.members.split_last().is_some_and(|(_, rest)| *rest == *self.sessions)
     }
 
     /// The memory without any message. A waiting request counts on the consumer's node, although the partition's leader
     /// has part of that request.
     fn memory_bytes(&self) -> u64 {
-        let here = self.members.iter().filter(|member| member.node_id.is_none());
-        let consumers = here.map(|member| member.slot.shard).collect::<BTreeSet<_>>().len() as u64;
+        let consumers = self.shards.len() as u64;
         SHARED_SUBSCRIPTION_BYTES + u64::from(self.partitions) * (QUEUE_BYTES + consumers * REQUEST_BYTES)
     }
 
@@ -113,6 +155,15 @@ impl LiveSharedSubscription {
     pub fn from(&self, first: usize) -> impl Iterator<Item = (usize, &ConnectedMember)> {
         (first..self.members.len()).chain(0..first).map(|position| (position, &self.members[position]))
     }
+}
+
+/// What has changed a shared subscription since its last update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChangedBy {
+    /// One command of the catalog.
+    Command,
+    /// A snapshot or a sweep, which may have changed any member.
+    Anything,
 }
 
 /// All shared subscriptions, maintained by the catalog observer. This lock is always taken last.
@@ -138,11 +189,18 @@ impl LiveSharedSubscriptions {
     }
 
     /// Refreshes one shared subscription from the catalog.
-    pub fn update(&self, id: QueueId, catalog: &Catalog, own_node: Option<u32>) {
-        let turn = self.get(id).map_or(0, |before| before.turn.load(Ordering::Relaxed));
-        let after = catalog
-            .shared_subscription(id.shared_subscription_id())
-            .map(|group| Arc::new(LiveSharedSubscription::new(group, catalog, own_node, turn)));
+    pub fn update(&self, id: QueueId, catalog: &Catalog, own_node: Option<u32>, cause: ChangedBy) {
+        let before = self.get(id);
+        let turn = AtomicUsize::new(before.as_ref().map_or(0, |it| it.turn.load(Ordering::Relaxed)));
+        let after = catalog.shared_subscription(id.shared_subscription_id()).map(|group| {
+            let known = before
+                .as_deref()
+                .filter(|it| cause == ChangedBy::Command && it.lacks_only_last(group, catalog));
+            Arc::new(LiveSharedSubscription {
+                turn,
+                ..LiveSharedSubscription::new(group, catalog, own_node, known)
+            })
+        });
         self.memory_bytes.fetch_add(after.as_ref().map_or(0, |it| it.memory_bytes()), Ordering::Relaxed);
         let before = match after {
             Some(after) => self.by_id.write().insert(id, after),

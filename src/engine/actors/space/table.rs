@@ -9,6 +9,7 @@ use parking_lot::RwLock;
 
 use crate::actors::address::own_node::OwnNode;
 use crate::actors::space::Space;
+use crate::actors::space::changes::ChangeTable;
 use crate::actors::space::seen::SeenMessages;
 use crate::actors::space::shared_subscriptions::LiveSharedSubscriptions;
 use crate::actors::space::waits::MemoryWaits;
@@ -35,6 +36,9 @@ pub struct Spaces {
     /// The connection limit of this node, which the spaces share. Set when the listeners open.
     pub connections_max: OnceLock<u64>,
     pub memory_waits: MemoryWaits,
+    /// The routes computed for links and stored messages. Each shard counts those of its own publishers.
+    pub route_misses: AtomicU64,
+    changes: Arc<ChangeTable>,
     own_node: OwnNode,
     /// Index of the last entry that ended a session whose connection may still be there.
     last_end: AtomicU64,
@@ -46,7 +50,7 @@ pub struct Spaces {
 }
 
 impl Spaces {
-    pub fn new(own_node: OwnNode) -> Self {
+    pub fn new(own_node: OwnNode, changes: ChangeTable) -> Self {
         let last_wills = (0..WILL_BUCKETS).map(|_| AtomicU64::new(0)).collect();
         let (groups, seen, assigned) = Default::default();
         Self {
@@ -56,6 +60,8 @@ impl Spaces {
             assigned,
             connections_max: OnceLock::new(),
             memory_waits: MemoryWaits::default(),
+            route_misses: AtomicU64::new(0),
+            changes: Arc::new(changes),
             own_node,
             last_end: AtomicU64::new(0),
             last_wills,
@@ -112,7 +118,8 @@ impl Spaces {
         }
         let mut spaces = self.by_id.write();
         let made = || {
-            let space = Space::new(id.clone(), self.own_node.clone(), Arc::clone(&self.groups));
+            let (groups, changes) = (Arc::clone(&self.groups), Arc::clone(&self.changes));
+            let space = Space::new(id.clone(), self.own_node.clone(), groups, changes);
             space.names_epoch.store(self.first_names_epoch.load(Ordering::Relaxed), Ordering::Release);
             Arc::new(space)
         };
@@ -146,7 +153,10 @@ mod tests {
 
     #[test]
     fn a_reused_id_never_matches_the_cached_routes_of_a_removed_space() {
-        let (spaces, id) = (Spaces::new(OwnNode::default()), SpaceId::Broker(BrokerId::new("broker")));
+        let (spaces, id) = (
+            Spaces::new(OwnNode::default(), ChangeTable::default()),
+            SpaceId::Broker(BrokerId::new("broker")),
+        );
         let space = spaces.space(&id);
         space.names_changed();
         let epochs = space.epochs();

@@ -29,40 +29,44 @@ impl<K: Copy + Ord> ByFilterIndex<K> {
         self.numbers.contains_key(&session)
     }
 
-    /// Replaces what a session receives through each of these filters.
-    pub(super) fn select(&mut self, session: K, filters: Vec<(SmolStr, RuleSelection)>) {
+    /// Replaces what a session receives through each of these filters. Like the other changes, this adds the affected
+    /// patterns to `changed`.
+    pub(super) fn select(
+        &mut self,
+        session: K,
+        filters: Vec<(SmolStr, RuleSelection)>,
+        changed: &mut Vec<SmolStr>,
+    ) {
         for (filter, selection) in filters {
             let subscriptions = selection.subscriptions;
-            self.set(session, filter, (selection.into_sorted_grants(), subscriptions));
+            self.set(session, filter, (selection.into_sorted_grants(), subscriptions), changed);
         }
     }
 
-    fn set(&mut self, session: K, filter: SmolStr, selected: Selected) {
+    fn set(&mut self, session: K, filter: SmolStr, selected: Selected, changed: &mut Vec<SmolStr>) {
         let numbers = self.numbers.entry(session).or_default();
         if let Some(number) = numbers.remove(&filter) {
-            self.entries.select((session, number), Selected::default());
+            self.entries.select((session, number), Selected::default(), changed);
         }
         if selected != Selected::default() {
             self.last_number += 1;
             numbers.insert(filter, self.last_number);
-            self.entries.select((session, self.last_number), selected);
+            self.entries.select((session, self.last_number), selected, changed);
         }
     }
 
-    /// Returns whether the session was in the index.
-    pub(super) fn remove(&mut self, session: K) -> bool {
-        let Some(numbers) = self.numbers.remove(&session) else { return false };
+    pub(super) fn remove(&mut self, session: K, changed: &mut Vec<SmolStr>) {
+        let Some(numbers) = self.numbers.remove(&session) else { return };
         for number in numbers.into_values() {
-            self.entries.select((session, number), Selected::default());
+            self.entries.select((session, number), Selected::default(), changed);
         }
-        true
     }
 
     /// Replaces a session's entries with those of an index that is about to be discarded.
-    pub(super) fn take_from(&mut self, other: &mut Self, session: K) {
-        self.remove(session);
+    pub(super) fn take_from(&mut self, other: &mut Self, session: K, changed: &mut Vec<SmolStr>) {
+        self.remove(session, changed);
         for (filter, number) in other.numbers.remove(&session).unwrap_or_default() {
-            self.set(session, filter, other.entries.take((session, number)));
+            self.set(session, filter, other.entries.take((session, number)), changed);
         }
     }
 

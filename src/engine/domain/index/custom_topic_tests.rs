@@ -70,7 +70,7 @@ fn select(
     let all = rule_selection::select_each(&who, filters, 1, names, options);
     let is_amended = changed.is_some_and(|filter| {
         let selection = all.iter().find(|it| it.0 == filter).map(|it| it.1.clone());
-        index.select_filters(session, vec![(filter.into(), selection.unwrap_or_default())])
+        index.select_filters(session, vec![(filter.into(), selection.unwrap_or_default())]).is_some()
     });
     if !is_amended {
         index.select(session, rule_selection::SessionSelection::ByFilter(all));
@@ -171,7 +171,7 @@ fn a_swap_keeps_the_sessions_that_came_changed_or_ended_meanwhile() {
     let index_of = |pattern: &str, sessions: [u8; 3]| {
         let mut index = SubscriptionIndex::new();
         for session in sessions {
-            index.select_custom(session, [(pattern.into(), QoS::AtMostOnce.into())].into());
+            index.select_custom(session, [(pattern.into(), QoS::AtMostOnce.into())].into(), &mut Vec::new());
         }
         index
     };
@@ -184,7 +184,7 @@ fn a_swap_keeps_the_sessions_that_came_changed_or_ended_meanwhile() {
         assert_eq!(sessions, expected, "{topic}");
     }
     for session in [1, 2, 4] {
-        index.select_custom(session, Box::default());
+        index.select_custom(session, Box::default(), &mut Vec::new());
     }
     assert!(index.holds_nothing());
 }

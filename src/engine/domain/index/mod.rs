@@ -52,7 +52,9 @@ use super::subscription::Grant;
 /// Bounded by the limit on subscriptions per session (U-M12), which the caller enforces.
 #[derive(Debug)]
 pub struct SubscriptionIndex<K> {
-    devices: DeviceFilters<K>,
+    /// Indexed by [`super::kind::Kind::is_from_device`]. Devices subscribe only to the kinds that go to them, so the
+    /// table that `events` and `state` search is nearly empty.
+    devices: [DeviceFilters<K>; 2],
     every_device: FilterIndex<K>,
     registry: FilterIndex<K>,
     monitoring: BTreeMap<DeviceId, SubscriberSet<K>>,
@@ -75,7 +77,7 @@ pub struct SubscriptionIndex<K> {
 impl<K> Default for SubscriptionIndex<K> {
     fn default() -> Self {
         Self {
-            devices: DeviceFilters::default(),
+            devices: Default::default(),
             every_device: FilterIndex::default(),
             registry: FilterIndex::default(),
             monitoring: BTreeMap::new(),
@@ -104,9 +106,11 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
     pub fn insert(&mut self, interest: &Interest, subscriber: K, granted: impl Into<Grant>) -> bool {
         let granted = granted.into();
         let own = Subscriber { key: subscriber, form: interest.form };
-        let mut is_new = interest
-            .device_patterns()
-            .is_some_and(|(id, suffixes)| self.devices.insert(id, suffixes, own, granted));
+        let mut is_new = false;
+        for (filters, is_from_device) in self.devices.iter_mut().zip([false, true]) {
+            let patterns = interest.device_patterns(is_from_device);
+            is_new |= patterns.is_some_and(|(id, suffixes)| filters.insert(id, suffixes, own, granted));
+        }
         for pattern in &interest.patterns {
             let suffix = &pattern.suffix;
             is_new |= match &pattern.scope {
@@ -137,8 +141,11 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
     /// Removes a subscription. Returns whether there was one.
     pub fn remove(&mut self, interest: &Interest, subscriber: K) -> bool {
         let own = Subscriber { key: subscriber, form: interest.form };
-        let mut was_there =
-            interest.device_patterns().is_some_and(|(id, suffixes)| self.devices.remove(id, suffixes, own));
+        let mut was_there = false;
+        for (filters, is_from_device) in self.devices.iter_mut().zip([false, true]) {
+            let patterns = interest.device_patterns(is_from_device);
+            was_there |= patterns.is_some_and(|(id, suffixes)| filters.remove(id, suffixes, own));
+        }
         for pattern in &interest.patterns {
             let suffix = &pattern.suffix;
             was_there |= match &pattern.scope {
@@ -172,55 +179,64 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
         was_there
     }
 
-    /// Replaces what a session receives because of the topic rules. Returns whether anything changed.
+    /// Replaces what a session receives because of the topic rules. Returns the patterns that were added or removed, or
+    /// have another grant.
     ///
     /// Other patterns are recomputed for removal. These patterns are stored instead, because the topic rules that
     /// produced them may have changed by then.
-    pub fn select(&mut self, subscriber: K, selection: impl Into<SessionSelection>) -> bool {
-        let was_by_filter = self.by_filter.remove(subscriber);
+    pub fn select(&mut self, subscriber: K, selection: impl Into<SessionSelection>) -> Vec<SmolStr> {
+        let mut changed = Vec::new();
+        self.by_filter.remove(subscriber, &mut changed);
         match selection.into() {
-            SessionSelection::Merged(selection) => self.select_merged(subscriber, selection) || was_by_filter,
+            SessionSelection::Merged(selection) => self.select_merged(subscriber, selection, &mut changed),
             SessionSelection::ByFilter(filters) => {
-                self.select_merged(subscriber, RuleSelection::default());
-                self.by_filter.select(subscriber, filters);
-                true
+                self.select_merged(subscriber, RuleSelection::default(), &mut changed);
+                self.by_filter.select(subscriber, filters, &mut changed);
             }
         }
+        changed
     }
 
-    /// Replaces what a session receives through some of its filters. Does nothing and returns false unless the
+    /// As [`Self::select`], for some of a session's filters. Does nothing and returns `None` unless the
     /// session's selection is [`SessionSelection::ByFilter`].
-    pub fn select_filters(&mut self, subscriber: K, filters: Vec<(SmolStr, RuleSelection)>) -> bool {
-        let is_by_filter = self.by_filter.contains(subscriber);
-        if is_by_filter {
-            self.by_filter.select(subscriber, filters);
-        }
-        is_by_filter
+    pub fn select_filters(
+        &mut self,
+        subscriber: K,
+        filters: Vec<(SmolStr, RuleSelection)>,
+    ) -> Option<Vec<SmolStr>> {
+        self.by_filter.contains(subscriber).then(|| {
+            let mut changed = Vec::new();
+            self.by_filter.select(subscriber, filters, &mut changed);
+            changed
+        })
     }
 
-    fn select_merged(&mut self, subscriber: K, selection: RuleSelection) -> bool {
+    fn select_merged(&mut self, subscriber: K, selection: RuleSelection, changed: &mut Vec<SmolStr>) {
         let RuleSelection { plain, restricted, subscriptions } = selection;
-        let is_restricted = !self.restricted.is_empty() || !restricted.is_empty() || subscriptions > 0;
-        let has_changed = is_restricted && self.restricted.select(subscriber, (restricted, subscriptions));
-        self.select_custom(subscriber, plain) || has_changed
+        if !self.restricted.is_empty() || !restricted.is_empty() || subscriptions > 0 {
+            self.restricted.select(subscriber, (restricted, subscriptions), changed);
+        }
+        self.select_custom(subscriber, plain, changed);
     }
 
-    fn select_custom(&mut self, subscriber: K, selection: CustomSelection) -> bool {
+    fn select_custom(&mut self, subscriber: K, selection: CustomSelection, changed: &mut Vec<SmolStr>) {
         let before = self.selected.get(&subscriber).map(AsRef::as_ref).unwrap_or_default();
         if *before == *selection {
-            return false;
+            return;
         }
         self.selected_count = self.selected_count - before.len() + selection.len();
         let own = Subscriber { key: subscriber, form: Form::PLAIN };
         for (pattern, _) in before {
             if selection.binary_search_by_key(&pattern, |(pattern, _)| pattern).is_err() {
                 self.custom.remove(pattern, own);
+                changed.push(pattern.clone());
             }
         }
         for (pattern, granted) in &selection {
             let known = before.binary_search_by_key(&pattern, |(pattern, _)| pattern);
             if !known.is_ok_and(|at| before[at].1 == *granted) {
                 self.custom.insert(pattern, own, *granted);
+                changed.push(pattern.clone());
             }
         }
         if selection.is_empty() {
@@ -228,7 +244,6 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
         } else {
             self.selected.insert(subscriber, selection);
         }
-        true
     }
 
     /// Swaps the patterns set by [`Self::select`] with those of `other`, except that the `kept` subscribers keep
@@ -236,9 +251,10 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
     /// same field.
     pub fn swap_custom(&mut self, other: &mut Self, kept: impl Iterator<Item = K>) {
         for subscriber in kept {
-            other.select_custom(subscriber, self.selected.remove(&subscriber).unwrap_or_default());
-            other.restricted.select(subscriber, self.restricted.take(subscriber));
-            other.by_filter.take_from(&mut self.by_filter, subscriber);
+            let changed = &mut Vec::new();
+            other.select_custom(subscriber, self.selected.remove(&subscriber).unwrap_or_default(), changed);
+            other.restricted.select(subscriber, self.restricted.take(subscriber), changed);
+            other.by_filter.take_from(&mut self.by_filter, subscriber, changed);
         }
         std::mem::swap(&mut self.by_filter, &mut other.by_filter);
         std::mem::swap(&mut self.custom, &mut other.custom);
@@ -268,8 +284,8 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
         out.clear();
         let suffix = topic.suffix();
         match topic.class() {
-            TopicClass::Device { device, .. } => {
-                self.devices.collect(device, suffix, out);
+            TopicClass::Device { device, kind } => {
+                self.devices[usize::from(kind.is_from_device())].collect(device, suffix, out);
                 self.every_device.visit(suffix, &mut |set| out.collect(set));
             }
             TopicClass::Registry { .. } => self.registry.visit(suffix, &mut |set| out.collect(set)),
@@ -328,7 +344,7 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
         let filters =
             [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
         filters.map(FilterIndex::level_bytes).iter().sum::<usize>()
-            + self.devices.level_bytes
+            + self.devices.iter().map(|filters| filters.level_bytes).sum::<usize>()
             + self.device_aliases.level_bytes
             + self.restricted.level_bytes()
             + self.by_filter.entries.level_bytes()
@@ -356,7 +372,7 @@ impl<K: Copy + Ord + Pack> SubscriptionIndex<K> {
     fn holds_nothing(&self) -> bool {
         let filters =
             [&self.every_device, &self.registry, &self.lifecycle, &self.custom, &self.registry_aliases];
-        self.devices.is_empty()
+        self.devices.iter().all(DeviceFilters::is_empty)
             && self.level_bytes() == 0
             && self.selected.is_empty()
             && self.selected_count + self.compact_subscriptions == 0

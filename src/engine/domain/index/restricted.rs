@@ -79,27 +79,32 @@ impl<K: Copy + Ord> RestrictedIndex<K> {
         self.custom.level_bytes() + self.built_in.level_bytes() + self.conditional_level_bytes
     }
 
-    /// Replaces a subscriber's sorted entries. Returns whether any entry changed.
-    pub(super) fn select(&mut self, subscriber: K, (entries, subscriptions): Selected) -> bool {
+    /// Replaces a subscriber's sorted entries. Adds the patterns of those that differ to `changed`.
+    pub(super) fn select(
+        &mut self,
+        subscriber: K,
+        (entries, subscriptions): Selected,
+        changed: &mut Vec<SmolStr>,
+    ) {
         let (before, counted) = self.selected.remove(&subscriber).unwrap_or_default();
         let find = |list: &[(RuleEntry, Grant)], entry| {
             list.binary_search_by(|(known, _)| known.cmp(entry)).ok().map(|at| list[at].1)
         };
         for (entry, _) in before.iter().filter(|(entry, granted)| find(&entries, entry) != Some(*granted)) {
             self.remove(subscriber, entry);
+            changed.push(entry.pattern.clone());
         }
         for (entry, granted) in
             entries.iter().filter(|(entry, granted)| find(&before, entry) != Some(*granted))
         {
             self.insert(subscriber, entry, *granted);
+            changed.push(entry.pattern.clone());
         }
         self.subscriptions = self.subscriptions - counted + subscriptions;
         self.entry_count = self.entry_count - before.len() + entries.len();
-        let has_changed = before != entries;
         if !entries.is_empty() || subscriptions > 0 {
             self.selected.insert(subscriber, (entries, subscriptions));
         }
-        has_changed
     }
 
     /// Takes a subscriber's entries without unindexing them, from an index that is about to be discarded.

@@ -23,6 +23,11 @@ const VISITED_AT_ONCE: Threshold = Threshold::new(10_000, 8);
 type Moment = Option<(LogPosition, Timestamp)>;
 
 impl Catalog {
+    /// Whether any session may be [`Self::is_ending`].
+    pub fn has_endings(&self) -> bool {
+        !self.endings.is_empty()
+    }
+
     /// Whether a session is over, and only waits for its removal.
     pub fn is_ending(&self, session: &Session) -> bool {
         !self.endings.is_empty()
