@@ -410,6 +410,8 @@ fn watch(
 ) {
     service
         .spawn(task::essential("session closing", Arc::clone(&environment.session_leases).retry()).boxed());
+    let sampling = Arc::clone(&conditions.monitor.load).watch(Arc::clone(store));
+    service.spawn(task::essential("thread load", sampling).boxed());
     let (lease, gate) = (environment.lease.clone(), Arc::clone(&environment.gate));
     let fencing = fence::watch(lease, environment.shards.clone(), gate, config.cluster.fenced_drop);
     service.spawn(task::essential("fence", fencing).boxed());

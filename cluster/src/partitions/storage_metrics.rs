@@ -1,6 +1,10 @@
 //! Metrics of a node's partition files.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use tokio::runtime::RuntimeMetrics;
 
 /// Counters and gauges of one node's partition storage.
 #[derive(Debug, Default)]
@@ -25,4 +29,13 @@ pub struct StorageMetrics {
     pub cached_bytes: AtomicU64,
     /// Whether a compaction is waiting for free disk space.
     pub is_compaction_postponed: AtomicBool,
+    /// The runtime of the partitions' thread, once that has started.
+    pub(crate) runtime: OnceLock<RuntimeMetrics>,
+}
+
+impl StorageMetrics {
+    /// How long the partitions' thread has been busy in total.
+    pub fn busy_time(&self) -> Duration {
+        self.runtime.get().map_or(Duration::ZERO, |runtime| runtime.worker_total_busy_duration(0))
+    }
 }

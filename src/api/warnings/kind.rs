@@ -47,6 +47,8 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::MESSAGES_NOT_STORED,
     &WarningKind::DELIVERIES_DROPPED,
     &WarningKind::SPOOL_LAGGING,
+    &WarningKind::CATALOG_BUSY,
+    &WarningKind::PARTITIONS_BUSY,
     &WarningKind::WAITING_FOR_MEMORY,
     &WarningKind::LARGE_BACKLOG,
     &WarningKind::MEMORY_UNMEASURED,
@@ -500,6 +502,31 @@ impl WarningKind {
             "Сохранённые сообщения поздно попадают в очереди",
             "Проверьте, не остановлена ли партиция: `rookery partition list`. Иначе сократите поток сохраняемых \
              сообщений крупнейшего потребителя или удалите его ненужные сессии.",
+        ],
+    };
+
+    /// A node spends most of its time applying the catalog's log. This is a notice, because an import does that too.
+    pub const CATALOG_BUSY: Self = Self {
+        code: "catalog_busy",
+        english: [
+            "Connects and stored messages are near the cluster's limit",
+            "More nodes do not help. Spread the devices' wakes over time, publish readings to `events` instead of \
+             `state`, or use faster cores.",
+        ],
+        russian: [
+            "Подключения и сохраняемые сообщения близки к пределу кластера",
+            "Новые узлы не помогут. Распределите пробуждения устройств по времени, публикуйте показания в `events` \
+             вместо `state` или используйте более быстрые ядра.",
+        ],
+    };
+
+    /// The thread of a node's partitions is busy most of the time. This is a notice.
+    pub const PARTITIONS_BUSY: Self = Self {
+        code: "partitions_busy",
+        english: ["Queued messages are near a node's limit", "Add nodes, which then share the partitions."],
+        russian: [
+            "Поток сообщений в очереди близок к пределу узла",
+            "Добавьте узлы: партиции распределятся между ними.",
         ],
     };
 

@@ -265,10 +265,9 @@ impl NodeAnswers {
     async fn warnings(&self, query: AskWarnings) -> Result<NodeWarnings, Status> {
         let backlogs = self.backlogs(BACKLOGS_MAX as u32).await?.sessions;
         let (environment, store) = (Arc::clone(&self.environment), Arc::clone(&self.store));
-        let identities = Arc::clone(&self.conditions.identities);
-        let drain = Arc::clone(&self.conditions.drain);
+        let conditions = self.conditions.clone();
         let collecting = tokio::task::spawn_blocking(move || {
-            warnings::collect(&environment, &store, &identities, &drain, &query, &backlogs)
+            warnings::collect(&environment, &store, &conditions, &query, &backlogs)
         });
         let access =
             self.conditions.anonymous.as_deref().map(AnonymousAccess::description).unwrap_or_default();

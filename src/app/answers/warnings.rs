@@ -6,18 +6,17 @@ use rookery_identity::Identities;
 use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 
+use super::NodeConditions;
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
 use crate::api::warnings::{clients, dropped, memory, spool};
-use crate::app::lifecycle::drain::Drain;
 use crate::diagnosis::language::Language;
 
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
 pub fn collect(
     environment: &Environment,
     store: &Store,
-    identities: &Identities,
-    drain: &Drain,
+    NodeConditions { identities, drain, monitor, .. }: &NodeConditions,
     query: &AskWarnings,
     backlogs: &[Backlog],
 ) -> NodeWarnings {
@@ -35,6 +34,7 @@ pub fn collect(
         spool::add_lag(&mut notices, &catalog, &environment.spaces.store_pacing);
     }
     memory::add_node(&mut notices, &catalog, &environment.spaces, backlogs);
+    monitor.load.add_notices(&mut notices);
     name_conflicts(store, &mut warnings, &mut notices);
     if let Some(detail) = drain.rate_shortfall() {
         notices.add(&WarningKind::DRAIN_RATE_TOO_LOW, Affected::Cluster, 0, &detail);

@@ -13,7 +13,7 @@ use rookery_engine::net::listener::ListenerCounters;
 use rookery_engine::net::websocket::WebSockets;
 use rookery_engine::observe::histogram::{Distribution, Histogram};
 use rookery_engine::observe::metrics::{Family, Metrics, Sample, SampleValue};
-use rookery_engine::store::NodeStatus;
+use rookery_engine::store::{NodeStatus, Store};
 use rookery_engine::verify::password::PasswordVerifier;
 
 use super::{
@@ -52,6 +52,7 @@ pub fn operations(
             "Recent fsync latency of the slower log; keeps rising while an fsync hangs",
             monitor.sync_latency().as_millis() as u64,
         ));
+        samples.extend(busy_samples(&store));
         samples
     };
     let passwords = move || password_samples(&verifier);
@@ -252,6 +253,21 @@ fn storage_samples(status: &NodeStatus) -> Vec<Sample> {
             "disk_reserve_bytes",
             "Free space below which changes are refused",
             status.disk_reserve_bytes,
+        ),
+    ]
+}
+
+fn busy_samples(store: &Store) -> [Sample; 2] {
+    [
+        Sample::counter(
+            "catalog_apply_milliseconds",
+            "Time spent applying the replicated log; at most 1,000 per second",
+            store.catalog().apply_time().as_millis() as u64,
+        ),
+        Sample::counter(
+            "partitions_busy_milliseconds",
+            "Time that the thread of the partitions was busy; at most 1,000 per second",
+            store.queues().metrics().storage.busy_time().as_millis() as u64,
         ),
     ]
 }

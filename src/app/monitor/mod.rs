@@ -2,7 +2,7 @@
 //! [`memory`] renews the memory budget, and [`sharing`] turns measurements of memory and queues into fair shares.
 //! [`memory_parts`] estimates what the memory holds, and [`history_trimming`] frees some of it.
 //! [`queue_pressure`] divides each space's share of the disk between its queues, and [`lasting_disks`] measures
-//! the room that trimming follows.
+//! the room that trimming follows. [`thread_load`] finds a thread that limits the node.
 
 pub mod balancers;
 pub mod disk;
@@ -16,4 +16,5 @@ mod queue_pressure;
 pub mod replica_sync;
 pub mod serving;
 pub mod sharing;
+pub mod thread_load;
 pub mod usage;

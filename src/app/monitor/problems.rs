@@ -12,12 +12,14 @@ use rookery_engine::store::{NodeState, Store};
 use rookery_engine::verify::password::PasswordVerifier;
 use rookery_proto::rookery::admin::v1::NodeProblem;
 
+use super::thread_load::ThreadLoad;
 use super::{disk, serving};
 use crate::api::problems::ProblemKind;
 use crate::app::file_access;
 
 /// Finds the problems of this node.
 pub struct NodeMonitor {
+    pub load: Arc<ThreadLoad>,
     store: Arc<Store>,
     data_dir: PathBuf,
     passwords: Arc<PasswordVerifier>,
@@ -25,7 +27,7 @@ pub struct NodeMonitor {
 
 impl NodeMonitor {
     pub fn new(store: Arc<Store>, data_dir: &Path, passwords: Arc<PasswordVerifier>) -> Self {
-        Self { store, data_dir: data_dir.to_owned(), passwords }
+        Self { load: Arc::default(), store, data_dir: data_dir.to_owned(), passwords }
     }
 
     /// The current fsync latency of the slower log.

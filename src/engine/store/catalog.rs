@@ -124,6 +124,11 @@ impl CatalogHandle {
         self.replica().snapshot_memory.bytes()
     }
 
+    /// How long this node has spent applying log entries since it started.
+    pub fn apply_time(&self) -> Duration {
+        Duration::from_nanos(self.replica().apply_ns.load(Ordering::Relaxed))
+    }
+
     pub(super) fn check_memory(&self, command: &Command) -> Result<(), StoreError> {
         if self.memory.is_active() {
             self.read(|catalog| self.memory.check(command, catalog))?;

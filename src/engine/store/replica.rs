@@ -55,6 +55,8 @@ pub struct CatalogReplica {
     formats: Formats,
     /// The Raft term of the entry that is being applied.
     term: AtomicU64,
+    /// The total wall time of applying entries, including the waits for the lock.
+    pub(super) apply_ns: AtomicU64,
     pub(super) waits: Waits,
     pub(super) hasher: Arc<StateHasher>,
     pub(super) snapshot_memory: Arc<SnapshotMemory>,
@@ -69,6 +71,7 @@ impl CatalogReplica {
             observer,
             formats,
             term: AtomicU64::new(0),
+            apply_ns: AtomicU64::new(0),
             waits: Waits::default(),
             hasher: Arc::default(),
             snapshot_memory: Arc::default(),
@@ -154,6 +157,7 @@ impl Replica for CatalogReplica {
     }
 
     fn apply(&self, index: u64, commands: &[Bytes]) -> Vec<Self::Response> {
+        let began = clock::monotonic();
         let _applying = self.applying.lock();
         let previous = self.read(Catalog::applied_index);
         let mut events = Vec::new();
@@ -163,6 +167,7 @@ impl Replica for CatalogReplica {
             .map(|(offset, command)| self.apply_one(LogPosition { index, offset }, command, &mut events))
             .collect();
         self.end_entry(previous);
+        self.apply_ns.fetch_add((clock::monotonic() - began).as_nanos() as u64, Ordering::Relaxed);
         responses
     }
 

@@ -60,6 +60,7 @@ pub(crate) fn start(
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime =
         builder.enable_all().event_interval(EVENT_INTERVAL).thread_name("partition-disk").build()?;
+    options.metrics.runtime.get_or_init(|| runtime.metrics());
     let system = Arc::new(System { files, streams });
     std::thread::Builder::new().name("partitions".to_owned()).spawn(move || {
         let running = runtime.spawn(task::essential("partitions", host::run(inbox, owner, system, options)));

@@ -151,7 +151,7 @@ counters! {
     counter connection_panics,
     /// Bytes unwritten or unacknowledged; see `limits.outboxes_bytes_max`.
     gauge outbox_bytes,
-    /// Routes computed; many if subscriptions or devices keep changing.
+    /// Routes computed for publishers, other nodes and stored messages; many if topics or devices keep changing.
     counter route_misses,
     /// When the shard's clock last ticked, in seconds since 1970.
     internal heartbeat_s,
