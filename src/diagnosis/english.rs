@@ -486,8 +486,8 @@ fn refused_provisioning(refusal: Refusal) -> Option<(&'static str, &'static str)
         ),
         Refusal::CertificateSignature => (
             "the certificate's signature algorithm is not supported for provisioning",
-            "Register the certificate manually, or sign it with SHA-256 or SHA-384. ECDSA with SHA-512, and \
-             RSA-PSS with a salt length other than the hash length, cannot be verified.",
+            "Register the certificate manually, or sign it with SHA-256, SHA-384 or SHA-512. RSA-PSS with a \
+             salt length other than the hash length cannot be verified.",
         ),
         Refusal::CertificateRevoked => (
             "the CA has revoked the certificate or put it on hold, or the CA is locked out",

@@ -92,6 +92,13 @@ pub fn tls_failure(to: &HostPort, error: &(dyn Error + 'static)) -> SendFailure 
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 ": its certificate is not signed by a trusted CA; put the CA or the certificate itself in `tls.ca`"
             }
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                // The library's own text lists the bytes of every algorithm.
+                let hint = "its certificate chain has an unsupported signature algorithm; reissue it, or put the \
+                            server's own certificate in `tls.ca`";
+                return SendFailure::not_ready("tls", format_args!("TLS with {to} fails: {hint}"));
+            }
             _ => {
                 ": its certificate cannot be verified through a CA; to trust it, put the certificate in `tls.ca`"
             }

@@ -17,6 +17,7 @@ use rcgen::{
 };
 use rookery_engine::domain::hex;
 use rookery_engine::input::pem;
+use rookery_engine::verify::signature::verify_signature;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
@@ -257,7 +258,7 @@ pub(super) fn own_certificate(paths: &Paths) -> Result<Vec<u8>, ServerPkiError> 
 }
 
 /// The CA as an issuer: name from its certificate, key from its file.
-fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, KeyPair>, ServerPkiError> {
+fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, ServerKey>, ServerPkiError> {
     let certificate_path = &paths.authority_certificate;
     let certificate = CertificateDer::from_pem_slice(authority_pem)
         .map_err(|_| ServerPkiError::NoCertificate(certificate_path.clone()))?;
@@ -268,15 +269,15 @@ fn load_issuer(paths: &Paths, authority_pem: &[u8]) -> Result<Issuer<'static, Ke
     // A generated CA is self-signed. If its name were corrupt, it would issue certificates that no client accepts.
     let is_own =
         [parsed.subject(), parsed.issuer()].iter().any(|name| name.to_string().contains(AUTHORITY_NAME));
-    if is_own && parsed.verify_signature(None).is_err() {
+    if is_own && verify_signature(&parsed, &parsed).is_err() {
         return Err(ServerPkiError::DamagedAuthority(certificate_path.clone()));
     }
 
     let key_pem = Zeroizing::new(files::read(&paths.authority_key)?);
     let key_text =
         std::str::from_utf8(&key_pem).map_err(|_| ServerPkiError::NoKey(paths.authority_key.clone()))?;
-    let key = KeyPair::from_pem(key_text)
-        .map_err(|error| ServerPkiError::Issue { path: paths.authority_key.clone(), error })?;
+    let key = ServerKey::from_pem(key_text)
+        .ok_or_else(|| ServerPkiError::UnsupportedKey(paths.authority_key.clone()))?;
     // Check that the key belongs to the certificate.
     ServerIdentity::from_pem(authority_pem, &key_pem, certificate_path, &paths.authority_key)?;
     Ok(Issuer::new(authority_params(common_name), key))

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rookery_engine::domain::plain_text;
+use rookery_engine::verify::signature::{SignatureFault, verify_signature};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{FromDer, X509Certificate, X509Error};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::identity::{ServerIdentity, not_after};
 use super::validity::Validity;
@@ -54,7 +55,7 @@ pub fn required_cas<'a>(
         // A CA can be reissued with the same name, with or without a new key.
         let best = issuers.max_by_key(|(_, (der, ca))| {
             let is_valid = Validity::of(der).is_some_and(|validity| validity.problem(now).is_none());
-            (current.verify_signature(Some(ca.public_key())).is_ok(), is_valid, not_after(der))
+            (verify_signature(ca, &current).is_ok(), is_valid, not_after(der))
         });
         let Some((index, _)) = best else { break };
         let (der, ca) = unused.swap_remove(index);
@@ -74,7 +75,7 @@ fn is_named_by(ca: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {
 
 fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
     is_named_by(certificate, certificate)
-        && certificate.verify_signature(None) != Err(X509Error::SignatureVerificationError)
+        && verify_signature(certificate, certificate) != Err(SignatureFault::Invalid)
 }
 
 fn is_among(ca: &CertificateDer<'_>, store: &RootCertStore) -> bool {

@@ -69,8 +69,8 @@ pub enum ServerPkiError {
     NotX509(PathBuf),
     /// Certificate and key do not belong together, or the key's algorithm is not supported.
     #[error(
-        "{} and {}: the key must be RSA (2048 bits or more), ECDSA P-256 or P-384, or Ed25519, and belong to \
-         the first certificate: {error}",
+        "{} and {}: the key must be RSA (2048 bits or more), ECDSA P-256, P-384 or P-521, or Ed25519, and \
+         belong to the first certificate: {error}",
         certificate.display(),
         key.display()
     )]

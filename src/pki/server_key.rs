@@ -10,16 +10,19 @@ use rookery_engine::input::file;
 use rustls::SignatureScheme;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::sign::Signer;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use zeroize::Zeroizing;
 
 use super::{ServerPkiError, files};
 
-/// A private key in any format that the listeners accept. rcgen's own key type reads only PKCS#8.
+/// A private key of the server or its CA, in any format and size that the listeners accept. rcgen's own key type
+/// accepts fewer.
 pub struct ServerKey {
     pem: Zeroizing<String>,
     public_key: Vec<u8>,
     algorithm: &'static rcgen::SignatureAlgorithm,
+    signer: Box<dyn Signer>,
 }
 
 /// The key file in a PKI directory.
@@ -69,12 +72,13 @@ impl ServerKey {
             (SignatureScheme::ED25519, &rcgen::PKCS_ED25519),
             (SignatureScheme::RSA_PKCS1_SHA256, &rcgen::PKCS_RSA_SHA256),
         ];
-        let (_, algorithm) =
-            algorithms.into_iter().find(|(scheme, _)| key.choose_scheme(&[*scheme]).is_some())?;
+        let (signer, algorithm) = algorithms
+            .into_iter()
+            .find_map(|(scheme, algorithm)| Some((key.choose_scheme(&[scheme])?, algorithm)))?;
         let encoded = key.public_key()?;
         let (_, parsed) = SubjectPublicKeyInfo::from_der(&encoded).ok()?;
         let public_key = parsed.subject_public_key.data.to_vec();
-        Some(Self { pem: Zeroizing::new(pem.to_owned()), public_key, algorithm })
+        Some(Self { pem: Zeroizing::new(pem.to_owned()), public_key, algorithm, signer })
     }
 
     /// The private key, as PEM.
@@ -90,5 +94,11 @@ impl PublicKeyData for ServerKey {
 
     fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
         self.algorithm
+    }
+}
+
+impl rcgen::SigningKey for ServerKey {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        self.signer.sign(message).map_err(|_failed| rcgen::Error::RemoteKeyError)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Callers add what differs between them: whom to trust, which certificate to present, and ALPN.
 
+pub mod rsa;
 mod verifier;
 
 use std::sync::{Arc, LazyLock};
@@ -15,14 +16,20 @@ use rustls::{
 
 pub use self::verifier::client_trusting;
 
-/// The provider of all TLS algorithms: aws-lc-rs.
+/// The provider of all TLS algorithms: aws-lc-rs, extended by [`rsa`].
 ///
 /// The hybrid key exchange group comes last, so a client sends its key share only if the server asks for it. Some
 /// proxies reject a ClientHello of that size.
 pub fn provider() -> &'static Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let kx_groups = vec![SECP384R1, X25519, SECP256R1, X25519MLKEM768];
-        Arc::new(CryptoProvider { kx_groups, ..rustls::crypto::aws_lc_rs::default_provider() })
+        let usual = rustls::crypto::aws_lc_rs::default_provider();
+        Arc::new(CryptoProvider {
+            kx_groups,
+            signature_verification_algorithms: rsa::with_short_keys(usual.signature_verification_algorithms),
+            key_provider: Box::leak(Box::new(rsa::ShortKeyProvider(usual.key_provider))),
+            ..usual
+        })
     });
     &PROVIDER
 }
@@ -48,7 +55,7 @@ pub fn api_client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
 ///
 /// Given several groups, rustls picks the strongest that the client lists, even if the client sent its key share for
 /// another. That costs most clients a second round trip and a slow P-384 exchange. A server with unknown clients
-/// therefore keeps one configuration per group, and selects it with [`preferred_group`].
+/// therefore keeps one configuration per group, and selects one for each ClientHello.
 ///
 /// # Errors
 /// When `cipher_suites` has no suite for any of `versions`.
@@ -62,13 +69,17 @@ pub fn server(
     ServerConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(versions)
 }
 
-/// Starts the configuration of a TLS 1.3 server whose clients are all built by [`client`].
+/// Starts the configuration of a TLS 1.3 server whose clients are all built by [`client`]. It asks them for a hybrid
+/// key share, and accepts P-384 from nodes of 0.11.0, which have no hybrid group.
 pub fn peer_server() -> ConfigBuilder<ServerConfig, WantsVerifier> {
-    server(&[&rustls::version::TLS13], provider().cipher_suites.clone(), provider().kx_groups[0])
-        .expect("the provider has cipher suites for TLS 1.3")
+    let kx_groups = vec![X25519MLKEM768, SECP384R1];
+    ServerConfig::builder_with_provider(Arc::new(CryptoProvider {
+        kx_groups,
+        ..CryptoProvider::clone(provider())
+    }))
+    .with_protocol_versions(&[&rustls::version::TLS13])
+    .expect("the provider has cipher suites for TLS 1.3")
 }
 
-/// The position in the provider's `kx_groups` of the first supported group that a client offers.
-pub fn preferred_group(offered: &[NamedGroup]) -> Option<usize> {
-    offered.iter().find_map(|name| provider().kx_groups.iter().position(|group| group.name() == *name))
-}
+#[cfg(test)]
+mod tests;

@@ -114,14 +114,7 @@ mod tests {
     use rustls::{ClientConnection, Connection, ServerConnection};
 
     use super::*;
-
-    fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
-        let mut bytes = Vec::new();
-        if from.write_tls(&mut bytes).unwrap() > 0 {
-            to.read_tls(&mut &bytes[..]).unwrap();
-        }
-        to.process_new_packets().map(drop)
-    }
+    use crate::tests::transfer;
 
     #[test]
     fn a_pinned_certificate_is_accepted_only_with_its_private_key() {

@@ -26,8 +26,10 @@ certificates_authenticate! {
     rsa_2048: certificates::rsa(2048);
     ecdsa_p256: certificates::p256();
     ecdsa_p384: certificates::elliptic("P-384");
+    ecdsa_p521: certificates::elliptic("P-521");
     ecdsa_p256_compressed: certificates::compressed("P-256");
     ecdsa_p384_compressed: certificates::compressed("P-384");
+    ecdsa_p521_compressed: certificates::compressed("P-521");
     ed25519: certificates::ed25519();
     expired: certificates::expired();
     not_yet_valid: certificates::not_yet_valid();
@@ -132,7 +134,6 @@ fn a_certificate_that_could_never_log_in_is_refused_with_the_reason() {
         let fixture = fixture().await;
         let unusable = [
             (certificates::rsa(512), "RSA with 512 bits"),
-            (certificates::elliptic("P-521"), "ECDSA on P-521"),
             (certificates::elliptic("secp256k1"), "ECDSA on secp256k1"),
             (certificates::described_curve(), "a curve that is described instead of named"),
             (certificates::only_pss(), "RSA that is bound to PSS signatures"),

@@ -10,8 +10,8 @@ use crate::tokens::Path;
 const RANKS: [(usize, &[&str]); 12] = [
     (0, &["background", "console", "mqtt", "thresholds", "tls"]),
     (1, &["budget", "domain", "input", "message_properties"]),
-    (2, &["config", "clock", "diagnosis", "observe", "pki", "verify"]),
-    (3, &["logging", "store"]),
+    (2, &["config", "clock", "diagnosis", "observe", "verify"]),
+    (3, &["logging", "pki", "store"]),
     (4, &["actors"]),
     (5, &["egress", "net", "ops"]),
     (6, &["identity", "outputs"]),

@@ -9,18 +9,18 @@
 //!
 //! | Key | TLS 1.2 | TLS 1.3 |
 //! | --- | --- | --- |
-//! | RSA 2048..8192 bits | PKCS#1 and PSS with SHA-256, SHA-384, SHA-512 | PSS with SHA-256, SHA-384, SHA-512 |
-//! | RSA 1024..2047 bits | PKCS#1 with SHA-256 and SHA-512 | cannot work: TLS 1.3 demands PSS, and *ring* verifies PSS from 2048 bits on |
-//! | ECDSA P-256, P-384, compressed or not | SHA-256, SHA-384 | P-256 with SHA-256, P-384 with SHA-384 |
+//! | RSA 2041..8192 bits | PKCS#1 and PSS with SHA-256, SHA-384, SHA-512 | PSS with SHA-256, SHA-384, SHA-512 |
+//! | RSA 1017..2040 bits | PKCS#1 with SHA-256 and SHA-512 | cannot work: TLS 1.3 demands PSS, which needs a longer key |
+//! | ECDSA P-256, P-384, P-521, compressed or not | SHA-256, SHA-384, SHA-512 | The hash of the curve's size |
 //! | Ed25519 | yes | yes |
 //!
 //! Cannot work at all: RSA below 1024 bits (RSA-512 is broken in practice), RSA above 8192 bits,
-//! P-521 and other curves, DSA, keys marked id-RSASSA-PSS, and SHA-1 signatures. Certificates with such
+//! other curves, DSA, keys marked id-RSASSA-PSS, and SHA-1 signatures. Certificates with such
 //! keys are refused when they are added; their owners log in with a password. An RSA-1024 device that
 //! speaks TLS 1.3 must be limited to TLS 1.2 (the server can do that too, see
 //! [`TlsSettings::tls13`](crate::net::tls::TlsSettings)).
 
-use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use rookery_tls::rsa;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -30,7 +30,7 @@ use rustls::{
 
 use super::client_hello::as_sent;
 use crate::verify::certificate;
-use crate::verify::public_key::{self, KeyKind};
+use crate::verify::public_key::{self, EcdsaHash, KeyKind, SignatureKind};
 
 /// Largest leaf certificate accepted in a handshake, in bytes of DER. A vendor certificate with an
 /// RSA-8192 key has about 2.5 kB. A larger one fails the handshake.
@@ -87,6 +87,8 @@ impl AnyClientCertificate {
             SignatureScheme::RSA_PKCS1_SHA256,
             SignatureScheme::RSA_PKCS1_SHA512,
             SignatureScheme::RSA_PKCS1_SHA384,
+            // Last, because in TLS 1.2 a key on any curve may sign with it, and a secure element may not be able to.
+            SignatureScheme::ECDSA_NISTP521_SHA512,
         ]
     }
 }
@@ -161,46 +163,33 @@ impl AnyClientCertificate {
             return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
         }
         with_public_key(cert, |key| {
-            let algorithm = algorithm_for(protocol, key.kind, dss.scheme)
-                .ok_or(Error::InvalidCertificate(CertificateError::BadSignature))?;
-            UnparsedPublicKey::new(algorithm, &key.bytes)
-                .verify(message, dss.signature())
-                .map_err(|_| Error::InvalidCertificate(CertificateError::BadSignature))
+            signature_kind(protocol, key.kind, dss.scheme)
+                .is_some_and(|kind| key.verifies(kind, message, dss.signature()))
+                .ok_or(Error::InvalidCertificate(CertificateError::BadSignature))
         })?;
         Ok(HandshakeSignatureValid::assertion())
     }
 }
 
-/// The verification algorithm for a key type and signature scheme; `None` if the pair is unsupported.
-fn algorithm_for(
-    protocol: Protocol,
-    kind: KeyKind,
-    scheme: SignatureScheme,
-) -> Option<&'static dyn VerificationAlgorithm> {
-    let algorithm: &'static dyn VerificationAlgorithm = match (kind, scheme) {
-        (KeyKind::EcdsaP256, SignatureScheme::ECDSA_NISTP256_SHA256) => &signature::ECDSA_P256_SHA256_ASN1,
-        (KeyKind::EcdsaP384, SignatureScheme::ECDSA_NISTP384_SHA384) => &signature::ECDSA_P384_SHA384_ASN1,
-        (KeyKind::Ed25519, SignatureScheme::ED25519) => &signature::ED25519,
-        (KeyKind::Rsa, SignatureScheme::RSA_PSS_SHA256) => &signature::RSA_PSS_2048_8192_SHA256,
-        (KeyKind::Rsa, SignatureScheme::RSA_PSS_SHA384) => &signature::RSA_PSS_2048_8192_SHA384,
-        (KeyKind::Rsa, SignatureScheme::RSA_PSS_SHA512) => &signature::RSA_PSS_2048_8192_SHA512,
-        // Below this line: pairs that only TLS 1.2 allows, where the scheme does not bind the curve
-        // and PKCS#1 is still permitted (RFC 8446 section 4.2.3).
-        _ if protocol == Protocol::Tls13 => return None,
-        (KeyKind::EcdsaP256, SignatureScheme::ECDSA_NISTP384_SHA384) => &signature::ECDSA_P256_SHA384_ASN1,
-        (KeyKind::EcdsaP384, SignatureScheme::ECDSA_NISTP256_SHA256) => &signature::ECDSA_P384_SHA256_ASN1,
-        (KeyKind::Rsa, SignatureScheme::RSA_PKCS1_SHA256) => &signature::RSA_PKCS1_2048_8192_SHA256,
-        (KeyKind::Rsa, SignatureScheme::RSA_PKCS1_SHA384) => &signature::RSA_PKCS1_2048_8192_SHA384,
-        (KeyKind::Rsa, SignatureScheme::RSA_PKCS1_SHA512) => &signature::RSA_PKCS1_2048_8192_SHA512,
-        (KeyKind::ShortRsa, SignatureScheme::RSA_PKCS1_SHA256) => {
-            &signature::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY
-        }
-        (KeyKind::ShortRsa, SignatureScheme::RSA_PKCS1_SHA512) => {
-            &signature::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY
-        }
-        _ => return None,
-    };
-    Some(algorithm)
+/// How a type of key signs under a scheme; `None` if the protocol forbids the pair.
+fn signature_kind(protocol: Protocol, key: KeyKind, scheme: SignatureScheme) -> Option<SignatureKind> {
+    // In TLS 1.2 a scheme does not name the curve, and PKCS#1 is still permitted (RFC 8446 section 4.2.3).
+    let is_tls12 = protocol == Protocol::Tls12;
+    let ecdsa = |curve, hash| (is_tls12 || key == curve).then_some(SignatureKind::Ecdsa(hash));
+    let pkcs1 = |algorithm| is_tls12.then_some(SignatureKind::Rsa(algorithm));
+    match scheme {
+        SignatureScheme::ECDSA_NISTP256_SHA256 => ecdsa(KeyKind::EcdsaP256, EcdsaHash::Sha256),
+        SignatureScheme::ECDSA_NISTP384_SHA384 => ecdsa(KeyKind::EcdsaP384, EcdsaHash::Sha384),
+        SignatureScheme::ECDSA_NISTP521_SHA512 => ecdsa(KeyKind::EcdsaP521, EcdsaHash::Sha512),
+        SignatureScheme::ED25519 => Some(SignatureKind::Ed25519),
+        SignatureScheme::RSA_PSS_SHA256 => Some(SignatureKind::Rsa(&rsa::PSS_SHA256)),
+        SignatureScheme::RSA_PSS_SHA384 => Some(SignatureKind::Rsa(&rsa::PSS_SHA384)),
+        SignatureScheme::RSA_PSS_SHA512 => Some(SignatureKind::Rsa(&rsa::PSS_SHA512)),
+        SignatureScheme::RSA_PKCS1_SHA256 => pkcs1(&rsa::LEGACY_PKCS1_SHA256),
+        SignatureScheme::RSA_PKCS1_SHA384 => pkcs1(&rsa::PKCS1_SHA384),
+        SignatureScheme::RSA_PKCS1_SHA512 => pkcs1(&rsa::LEGACY_PKCS1_SHA512),
+        _ => None,
+    }
 }
 
 /// Calls `use_key` with the public key of the certificate.

@@ -1,4 +1,5 @@
-//! Inspects the ClientHello before rustls does, to support two things that embedded clients send.
+//! Inspects the ClientHello before rustls does, to find its key shares, which rustls does not reveal, and to support
+//! two things that embedded clients send.
 //!
 //! * **A record size limit** (`max_fragment_length`, RFC 6066 section 4). rustls cannot negotiate this extension, but a
 //!   client that sends it has a small receive buffer: BearSSL (ESP8266) sends it whenever its buffer is below 16 KiB.
@@ -11,6 +12,7 @@
 use std::borrow::Cow;
 use std::io;
 
+use rustls::NamedGroup;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -34,6 +36,7 @@ const FIXED_BYTES: usize = 2 + 32;
 
 const SERVER_NAME: usize = 0;
 const MAX_FRAGMENT_LENGTH: usize = 1;
+const KEY_SHARE: usize = 51;
 
 /// An extension type from the private-use range, which rustls ignores.
 const HIDDEN_SERVER_NAME: usize = 0xff5e;
@@ -43,9 +46,17 @@ const HIDDEN_SERVER_NAME: usize = 0xff5e;
 pub struct Opening {
     /// The bytes that were read. They must be passed to rustls before the rest of the stream.
     pub bytes: Vec<u8>,
+    pub findings: HelloFindings,
+}
+
+/// What a ClientHello says beyond what rustls reveals.
+#[derive(Debug)]
+pub struct HelloFindings {
+    /// The supported groups for which the client has sent a key share.
+    pub key_shares: Vec<NamedGroup>,
     /// The client's `max_fragment_length`, in bytes.
     pub record_bytes_max: Option<usize>,
-    /// Whether an invalid `server_name` extension in `bytes` is hidden from rustls.
+    /// Whether an invalid `server_name` extension is hidden from rustls.
     pub hides_name: bool,
 }
 
@@ -72,12 +83,15 @@ impl Opening {
             [code @ 1..=4] => Some(256 << code),
             _ => None,
         });
+        let shares = find(KEY_SHARE).map(|extension| extension.body).unwrap_or_default();
+        let supported = rookery_tls::provider().kx_groups.iter().map(|group| group.name());
+        let key_shares = supported.filter(|group| has_key_share(shares, *group)).collect();
         let odd = find(SERVER_NAME).filter(|name| !is_server_name(name.body));
         let odd = odd.filter(|_| find(HIDDEN_SERVER_NAME).is_none()).map(|name| name.at);
         if let Some(at) = odd {
             set_kind(&mut bytes[RECORD_HEADER_BYTES + at..], HIDDEN_SERVER_NAME);
         }
-        Self { bytes, record_bytes_max, hides_name: odd.is_some() }
+        Self { bytes, findings: HelloFindings { key_shares, record_bytes_max, hides_name: odd.is_some() } }
     }
 }
 
@@ -93,6 +107,13 @@ pub fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut messages = messages.to_owned();
     set_kind(&mut messages[at..], SERVER_NAME);
     Cow::Owned(messages)
+}
+
+/// Whether the body of a `key_share` extension has an entry for the group.
+fn has_key_share(body: &[u8], group: NamedGroup) -> bool {
+    // After the length of the list, each entry has a group, a length and a key.
+    let mut entries = std::iter::successors(Some(2), |at| Some(at + 4 + number(body, at + 2, 2)?));
+    entries.any(|at| number(body, at, 2) == Some(u16::from(group).into()))
 }
 
 fn set_kind(extension: &mut [u8], kind: usize) {
@@ -175,12 +196,12 @@ mod tests {
         for good in ["localhost", "a_b.example.com", "example.com.", "10.0.0.1", "::1"] {
             let sent = record(&[other, (SERVER_NAME, &name(good.as_bytes()))]);
             let opening = Opening::of(sent.clone());
-            assert!(!opening.hides_name && opening.bytes == sent, "{good}");
+            assert!(!opening.findings.hides_name && opening.bytes == sent, "{good}");
         }
         for odd in [&b"host.example:8883"[..], b"[::1]", b"srv-.example.com", b"", b"\xff", &[b'a'; 70]] {
             let sent = record(&[other, (SERVER_NAME, &name(odd)), other]);
             let opening = Opening::of(sent.clone());
-            assert!(opening.hides_name && opening.bytes != sent, "{odd:?}");
+            assert!(opening.findings.hides_name && opening.bytes != sent, "{odd:?}");
             let (message, sent) = (&opening.bytes[RECORD_HEADER_BYTES..], &sent[RECORD_HEADER_BYTES..]);
             assert_eq!(as_sent(message), sent);
             // Restoring also works if more messages follow, or if the message is truncated as for a PSK binder.
@@ -189,15 +210,26 @@ mod tests {
             assert_eq!(as_sent(&message[..message.len() - 3])[..], sent[..sent.len() - 3]);
         }
         let both = record(&[(SERVER_NAME, &name(b"a:1")), (HIDDEN_SERVER_NAME, b"")]);
-        assert!(!Opening::of(both).hides_name, "it could not be told which one to restore");
+        assert!(!Opening::of(both).findings.hides_name, "it could not be told which one to restore");
     }
 
     #[test]
     fn max_fragment_length_is_parsed() {
-        let asked = |body: &[u8]| Opening::of(record(&[(MAX_FRAGMENT_LENGTH, body)])).record_bytes_max;
+        let asked =
+            |body: &[u8]| Opening::of(record(&[(MAX_FRAGMENT_LENGTH, body)])).findings.record_bytes_max;
         assert_eq!([1, 2, 3, 4].map(|code| asked(&[code])), [512, 1024, 2048, 4096].map(Some));
         assert_eq!([&[0][..], &[5], &[], &[1, 1]].map(asked), [None; 4]);
-        assert_eq!(Opening::of(record(&[])).record_bytes_max, None);
+        assert_eq!(Opening::of(record(&[])).findings.record_bytes_max, None);
+    }
+
+    #[test]
+    fn supported_key_shares_are_found() {
+        let found = |body: &[u8]| Opening::of(record(&[(KEY_SHARE, body)])).findings.key_shares;
+        // An unknown group whose key looks like P-256's number, X25519, and the hybrid group.
+        let body = [0, 16, 0x0a, 0x0a, 0, 2, 0, 0x17, 0, 0x1d, 0, 1, 7, 0x11, 0xec, 0, 1, 7];
+        assert_eq!(found(&body), [NamedGroup::X25519, NamedGroup::X25519MLKEM768]);
+        assert_eq!(found(&body[..9]), []);
+        assert_eq!(found(&[]), []);
     }
 
     #[tokio::test]
@@ -225,7 +257,7 @@ mod tests {
             }
             sent.truncate(length.index(sent.len() + 1));
             let opening = Opening::of(sent.clone());
-            if opening.hides_name {
+            if opening.findings.hides_name {
                 prop_assert_eq!(&as_sent(&opening.bytes[RECORD_HEADER_BYTES..])[..], &sent[RECORD_HEADER_BYTES..]);
             } else {
                 prop_assert_eq!(opening.bytes, sent);

@@ -5,6 +5,9 @@
 //! client's suite order applies, except that a client that lists AES-256 first gets AES-128 if it offers both. A client
 //! that requires AES-256 must therefore offer nothing shorter.
 //!
+//! The key exchange uses the first group for which the client has sent a key share, which may be the post-quantum
+//! hybrid X25519MLKEM768. The server asks for another share only if it supports none of those.
+//!
 //! A client certificate is requested but never required, see [`super::client_certificate`]. Chromium-based browsers get
 //! no request unless [`TlsSettings::asks_browsers`] is set, because they would cancel every WebSocket until the user
 //! has chosen a certificate on a page of the same server.
@@ -26,17 +29,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rustls::crypto::SupportedKxGroup;
 use rustls::crypto::aws_lc_rs::ALL_CIPHER_SUITES;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{Acceptor, NoServerSessionStorage};
-use rustls::{CipherSuite, ServerConfig, SupportedCipherSuite};
+use rustls::{CipherSuite, NamedGroup, ProtocolVersion, ServerConfig, SupportedCipherSuite};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::client_certificate::AnyClientCertificate;
-use super::client_hello::{self, Opening};
+use super::client_hello::{self, HelloFindings, Opening};
 use super::server_keys::ServerKeys;
 use super::{proxy_header, transcript};
 
@@ -143,7 +147,8 @@ pub struct ServerTls {
 struct Configurations {
     /// For clients that offer TLS 1.3: one entry per key exchange group of the provider.
     modern: Vec<Ciphers>,
-    /// For clients that offer TLS 1.2 at most: the same without RSA-PSS for client certificates.
+    /// For clients that offer TLS 1.2 at most: the same without the hybrid group, and without RSA-PSS for client
+    /// certificates.
     tls12: Vec<Ciphers>,
     keys: Arc<ServerKeys>,
     asks_browsers: bool,
@@ -152,6 +157,7 @@ struct Configurations {
 /// Configurations that differ in who chooses the cipher suite.
 #[derive(Debug, Clone)]
 struct Ciphers {
+    group: NamedGroup,
     /// Uses the client's suite order, because the client knows whether it has AES hardware.
     of_client: Arc<ServerConfig>,
     /// Prefers AES-128. Used for clients that list AES-256 first, which is usually just a library default. The 128-bit
@@ -211,22 +217,27 @@ impl Configurations {
             config.ignore_client_order = choice == Choice::OfServer;
             Ok::<_, TlsSetupError>(Arc::new(config))
         };
-        let all = |versions: &[_], verifier: AnyClientCertificate| {
+        let all = |versions: &[_], newest, verifier: AnyClientCertificate| {
             let verifier = Arc::new(verifier);
-            let with_group = |group| {
+            let with_group = |group: &'static dyn SupportedKxGroup| {
                 let build = |choice| build(versions, &verifier, choice, group);
                 Ok::<_, TlsSetupError>(Ciphers {
+                    group: group.name(),
                     of_client: build(Choice::OfClient)?,
                     of_server: build(Choice::OfServer)?,
                     without_name: build(Choice::WithoutName)?,
                     of_browser: build(Choice::OfBrowser)?,
                 })
             };
-            rookery_tls::provider().kx_groups.iter().copied().map(with_group).collect::<Result<Vec<_>, _>>()
+            let groups = rookery_tls::provider().kx_groups.iter().copied();
+            groups
+                .filter(|group| group.usable_for_version(newest))
+                .map(with_group)
+                .collect::<Result<Vec<_>, _>>()
         };
-        let tls12 = all(TLS12_ONLY, AnyClientCertificate::without_pss())?;
+        let tls12 = all(TLS12_ONLY, ProtocolVersion::TLSv1_2, AnyClientCertificate::without_pss())?;
         let modern = match settings.tls13 {
-            true => all(rustls::ALL_VERSIONS, AnyClientCertificate::new())?,
+            true => all(rustls::ALL_VERSIONS, ProtocolVersion::TLSv1_3, AnyClientCertificate::new())?,
             false => tls12.clone(),
         };
         Ok(Self { modern, tls12, keys, asks_browsers: settings.asks_browsers })
@@ -236,8 +247,7 @@ impl Configurations {
     fn for_client(
         &self,
         hello: &rustls::server::ClientHello<'_>,
-        hides_name: bool,
-        record_bytes_max: Option<usize>,
+        findings: &HelloFindings,
     ) -> Arc<ServerConfig> {
         let known = |offered: &&CipherSuite| ALL_CIPHER_SUITES.iter().any(|suite| suite.suite() == **offered);
         let mut offered = hello.cipher_suites().iter().filter(known);
@@ -246,20 +256,31 @@ impl Configurations {
             suites.any(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)) && suite.suite() == *offered)
         };
         let wants_aes_256 = offered.clone().next().is_some_and(|first| is_aes(*first, AES_256));
-        // Without a common group, any configuration refuses the client with the right alert.
-        let group = hello.named_groups().and_then(rookery_tls::preferred_group).unwrap_or(0);
-        let ciphers = if offered.any(is_tls13) { &self.modern[group] } else { &self.tls12[group] };
-        let mut config = Arc::clone(match (hides_name, wants_aes_256) {
+        let per_group = if offered.any(is_tls13) { &self.modern } else { &self.tls12 };
+        let ciphers = for_groups(per_group, hello.named_groups().unwrap_or_default(), &findings.key_shares);
+        let mut config = Arc::clone(match (findings.hides_name, wants_aes_256) {
             _ if !self.asks_browsers && is_browser(hello) => &ciphers.of_browser,
             (true, _) => &ciphers.without_name,
             (false, true) => &ciphers.of_server,
             (false, false) => &ciphers.of_client,
         });
-        if let Some(bytes) = record_bytes_max {
+        if let Some(bytes) = findings.record_bytes_max {
             Arc::make_mut(&mut config).max_fragment_size = Some(bytes + RECORD_HEADER_BYTES);
         }
         config
     }
+}
+
+/// Selects the first listed group that has a key share, which avoids a second ClientHello. Without one, the hybrid
+/// group comes last, because the client may turn out to speak only TLS 1.2.
+fn for_groups<'a>(per_group: &'a [Ciphers], listed: &[NamedGroup], key_shares: &[NamedGroup]) -> &'a Ciphers {
+    let common = listed.iter().filter_map(|group| per_group.iter().find(|it| it.group == *group));
+    let rank = |it: &&Ciphers| match key_shares.contains(&it.group) {
+        true => 0,
+        false => 1 + u8::from(it.group.post_quantum_secure()),
+    };
+    // Without a common group, any configuration refuses the client with the right alert.
+    common.min_by_key(rank).unwrap_or(&per_group[0])
 }
 
 /// Detects Chromium-based browsers: they offer HTTP in ALPN and list a GREASE suite first (RFC 8701). Paho and MQTT.js,
@@ -307,17 +328,16 @@ where
         let start = &start[..count];
         *has_hello = client_hello::begins(start);
         let opening = Opening::read(&mut start.chain(&mut stream)).await?;
-        let (hides_name, record_bytes_max) = (opening.hides_name, opening.record_bytes_max);
-        Ok::<_, HandshakeError>((hello(stream, &opening.bytes).await?, hides_name, record_bytes_max))
+        Ok::<_, HandshakeError>((hello(stream, &opening.bytes).await?, opening.findings))
     };
-    let (hello, hides_name, record_bytes_max) = tokio::time::timeout_at(deadline.into(), opening)
+    let (hello, findings) = tokio::time::timeout_at(deadline.into(), opening)
         .await
         .map_err(|_| HandshakeError::Timeout(timeout))??;
 
     let config = {
         let (configurations, offer) = (tls.configurations.read(), hello.client_hello());
         facts.lacks_rsa = configurations.keys.lacks_rsa_for(&offer);
-        configurations.for_client(&offer, hides_name, record_bytes_max)
+        configurations.for_client(&offer, &findings)
     };
     let write_buffer_bytes_max = tls.settings.write_buffer_bytes_max;
     let rest = hello.into_stream_with(config, |connection| {

@@ -91,7 +91,7 @@ pub enum NoAuthority {
     #[error("must be a CA certificate: its basic constraints lack CA:TRUE")]
     NoCa,
     /// The key's type or size is not supported.
-    #[error("must have an RSA key of 2048 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519")]
+    #[error("must have an RSA key of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, or Ed25519")]
     WeakKey,
 }
 

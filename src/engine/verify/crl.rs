@@ -16,7 +16,7 @@ use x509_parser::prelude::{
 
 use super::authority::check_signature;
 use super::certificate::outline;
-use super::signature::SignatureFault;
+use super::signature::{SignatureFault, verify_list_signature};
 use super::x509_names;
 use crate::domain::revocation::{
     CrlKind, DistributionPoint, IssuedSerial, IssuerHint, RevocationList, SerialNumber,
@@ -101,13 +101,11 @@ fn check_issuer(list: &CertificateRevocationList<'_>, ca: &X509Certificate<'_>) 
     if x509_names::normalized_digest(list.issuer()) != x509_names::normalized_digest(ca.subject()) {
         return Err(CrlError::OtherIssuer { authority, issuer });
     }
-    list.verify_signature(ca.public_key()).map_err(|error| {
-        match SignatureFault::of(&error, ca, &list.signature_algorithm) {
-            SignatureFault::Invalid => CrlError::OtherSignature { authority, issuer },
-            SignatureFault::Unsupported => {
-                let algorithm = list.signature_algorithm.algorithm.to_id_string();
-                CrlError::UnsupportedSignature { authority, issuer, algorithm }
-            }
+    verify_list_signature(ca, list).map_err(|fault| match fault {
+        SignatureFault::Invalid => CrlError::OtherSignature { authority, issuer },
+        SignatureFault::Unsupported => {
+            let algorithm = list.signature_algorithm.algorithm.to_id_string();
+            CrlError::UnsupportedSignature { authority, issuer, algorithm }
         }
     })
 }

@@ -1,8 +1,9 @@
 //! The public keys that tokens are verified with, and the JSON Web Key Set (RFC 7517) that lists them.
 
-use aws_lc_rs::signature::{self as algorithms, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
+use aws_lc_rs::signature::{self as algorithms, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_tls::rsa::{self, RsaAlgorithm};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey;
@@ -76,14 +77,14 @@ impl JwtAlgorithm {
         }
     }
 
-    fn rsa_parameters(self) -> Option<&'static RsaParameters> {
+    fn rsa(self) -> Option<&'static RsaAlgorithm> {
         match self {
-            Self::Rs256 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA256),
-            Self::Rs384 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA384),
-            Self::Rs512 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA512),
-            Self::Ps256 => Some(&algorithms::RSA_PSS_2048_8192_SHA256),
-            Self::Ps384 => Some(&algorithms::RSA_PSS_2048_8192_SHA384),
-            Self::Ps512 => Some(&algorithms::RSA_PSS_2048_8192_SHA512),
+            Self::Rs256 => Some(&rsa::PKCS1_SHA256),
+            Self::Rs384 => Some(&rsa::PKCS1_SHA384),
+            Self::Rs512 => Some(&rsa::PKCS1_SHA512),
+            Self::Ps256 => Some(&rsa::PSS_SHA256),
+            Self::Ps384 => Some(&rsa::PSS_SHA384),
+            Self::Ps512 => Some(&rsa::PSS_SHA512),
             Self::Es256 | Self::Es384 | Self::EdDsa => None,
         }
     }
@@ -141,6 +142,7 @@ impl KeyMaterial {
         match key.kind {
             KeyKind::EcdsaP256 => Some(Self::P256 { x: x.try_into().ok()?, y: y.try_into().ok()? }),
             KeyKind::EcdsaP384 => Some(Self::P384 { x: x.try_into().ok()?, y: y.try_into().ok()? }),
+            KeyKind::EcdsaP521 => None,
             KeyKind::Ed25519 => Some(Self::Ed25519(key.bytes[..].try_into().ok()?)),
             KeyKind::Rsa | KeyKind::ShortRsa => match info.parsed() {
                 Ok(PublicKey::RSA(numbers)) => Self::rsa(numbers.modulus, numbers.exponent),
@@ -150,7 +152,7 @@ impl KeyMaterial {
     }
 
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<Self> {
-        // DER and some Java libraries write a leading zero, which ring rejects.
+        // DER and some Java libraries write a leading zero, which is not part of the number.
         let trimmed =
             |number: &[u8]| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>();
         let (modulus, exponent) = (trimmed(modulus), trimmed(exponent));
@@ -222,7 +224,7 @@ impl VerifyingKey {
     /// Whether the key may be used with an algorithm. An RSA key without `alg` allows all RSA algorithms.
     pub fn allows(&self, algorithm: JwtAlgorithm) -> bool {
         let fits_type = match self.material {
-            KeyMaterial::Rsa { .. } => algorithm.rsa_parameters().is_some(),
+            KeyMaterial::Rsa { .. } => algorithm.rsa().is_some(),
             KeyMaterial::P256 { .. } => algorithm == JwtAlgorithm::Es256,
             KeyMaterial::P384 { .. } => algorithm == JwtAlgorithm::Es384,
             KeyMaterial::Ed25519(_) => algorithm == JwtAlgorithm::EdDsa,
@@ -234,19 +236,19 @@ impl VerifyingKey {
         let ecdsa = |curve: &'static algorithms::EcdsaVerificationAlgorithm, x: &[u8], y: &[u8]| {
             UnparsedPublicKey::new(curve, [&[UNCOMPRESSED_POINT][..], x, y].concat())
                 .verify(message, signature)
+                .is_ok()
         };
         let verify = || match &self.material {
-            KeyMaterial::Rsa { modulus, exponent } => {
-                let parameters = algorithm.rsa_parameters().ok_or(aws_lc_rs::error::Unspecified)?;
-                RsaPublicKeyComponents { n: modulus, e: exponent }.verify(parameters, message, signature)
-            }
+            KeyMaterial::Rsa { modulus, exponent } => algorithm
+                .rsa()
+                .is_some_and(|it| it.verifies_with_numbers(modulus, exponent, message, signature)),
             KeyMaterial::P256 { x, y } => ecdsa(&algorithms::ECDSA_P256_SHA256_FIXED, x, y),
             KeyMaterial::P384 { x, y } => ecdsa(&algorithms::ECDSA_P384_SHA384_FIXED, x, y),
             KeyMaterial::Ed25519(x) => {
-                UnparsedPublicKey::new(&algorithms::ED25519, x).verify(message, signature)
+                UnparsedPublicKey::new(&algorithms::ED25519, x).verify(message, signature).is_ok()
             }
         };
-        self.allows(algorithm) && verify().is_ok()
+        self.allows(algorithm) && verify()
     }
 }
 

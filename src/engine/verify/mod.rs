@@ -1,8 +1,8 @@
 //! Checks what clients present to prove who they are: passwords, certificates and tokens.
 //!
 //! Reading order:
-//! * Certificates: [`certificate`] parses PEM and computes fingerprints, [`public_key`] checks key types, and `curve`
-//!   decompresses points. [`authority`] checks CAs and each [`signature`] of theirs, [`chain`] finds a chain's leaf,
+//! * Certificates: [`certificate`] parses PEM and computes fingerprints, and [`public_key`] reads their keys.
+//!   [`authority`] checks CAs and each [`signature`] of theirs, [`chain`] finds a chain's leaf,
 //!   and `x509_names` decodes names. [`usage`] checks what a certificate is for, and [`crl`] reads revocation lists.
 //! * Passwords: [`hash`] creates hashes, and [`stored`] parses them. [`password`] combines the bounded thread [`pool`]
 //!   with the [`cache`] of verified passwords. [`throttle`] slows down guessing, and [`generate`] creates passwords.
@@ -18,7 +18,6 @@ pub mod cache;
 pub mod certificate;
 pub mod chain;
 pub mod crl;
-mod curve;
 mod digest_scheme;
 pub mod generate;
 pub mod hash;

@@ -1,20 +1,21 @@
-//! Extracts a certificate's public key in the form that ring needs to verify signatures.
+//! Extracts a certificate's public key, and verifies signatures with it.
 //!
 //! A client could never authenticate with an unsupported key, so such a certificate is rejected when added (U-A2).
 
 use std::borrow::Cow;
 
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::signature::{self as algorithms, ParsedPublicKey, UnparsedPublicKey, VerificationAlgorithm};
+use rookery_tls::rsa::RsaAlgorithm;
 use thiserror::Error;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::public_key::PublicKey as Parsed;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::curve;
-
 /// The kinds of public key whose signatures can be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
-    /// RSA with 2048..=8192 bits.
+    /// RSA with 2048..=8192 bits, counted in whole bytes.
     Rsa,
     /// RSA with 1024..2048 bits: with TLS 1.2 only.
     ShortRsa,
@@ -22,6 +23,8 @@ pub enum KeyKind {
     EcdsaP256,
     /// ECDSA on P-384.
     EcdsaP384,
+    /// ECDSA on P-521.
+    EcdsaP521,
     /// Ed25519.
     Ed25519,
 }
@@ -30,26 +33,71 @@ pub enum KeyKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey<'a> {
     pub kind: KeyKind,
-    /// The key as *ring* expects it, with curve points uncompressed.
+    /// The content of the certificate's bit string, with curve points uncompressed.
     pub bytes: Cow<'a, [u8]>,
+}
+
+/// How a signature was made.
+#[derive(Clone, Copy, Debug)]
+pub enum SignatureKind {
+    Rsa(&'static RsaAlgorithm),
+    /// In DER form, on the key's curve.
+    Ecdsa(EcdsaHash),
+    Ed25519,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EcdsaHash {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+impl PublicKey<'_> {
+    /// Whether this key has signed the message.
+    pub fn verifies(&self, kind: SignatureKind, message: &[u8], signature: &[u8]) -> bool {
+        let algorithm: Option<&'static dyn VerificationAlgorithm> = match (kind, self.kind) {
+            (SignatureKind::Rsa(algorithm), KeyKind::Rsa | KeyKind::ShortRsa) => {
+                return algorithm.verifies(&self.bytes, message, signature);
+            }
+            (SignatureKind::Ecdsa(hash), curve) => ecdsa(curve, hash),
+            (SignatureKind::Ed25519, KeyKind::Ed25519) => Some(&algorithms::ED25519),
+            _ => None,
+        };
+        algorithm.is_some_and(|it| UnparsedPublicKey::new(it, &self.bytes).verify(message, signature).is_ok())
+    }
+}
+
+fn ecdsa(curve: KeyKind, hash: EcdsaHash) -> Option<&'static dyn VerificationAlgorithm> {
+    Some(match (curve, hash) {
+        (KeyKind::EcdsaP256, EcdsaHash::Sha256) => &algorithms::ECDSA_P256_SHA256_ASN1,
+        (KeyKind::EcdsaP256, EcdsaHash::Sha384) => &algorithms::ECDSA_P256_SHA384_ASN1,
+        (KeyKind::EcdsaP256, EcdsaHash::Sha512) => &algorithms::ECDSA_P256_SHA512_ASN1,
+        (KeyKind::EcdsaP384, EcdsaHash::Sha256) => &algorithms::ECDSA_P384_SHA256_ASN1,
+        (KeyKind::EcdsaP384, EcdsaHash::Sha384) => &algorithms::ECDSA_P384_SHA384_ASN1,
+        (KeyKind::EcdsaP384, EcdsaHash::Sha512) => &algorithms::ECDSA_P384_SHA512_ASN1,
+        (KeyKind::EcdsaP521, EcdsaHash::Sha256) => &algorithms::ECDSA_P521_SHA256_ASN1,
+        (KeyKind::EcdsaP521, EcdsaHash::Sha384) => &algorithms::ECDSA_P521_SHA384_ASN1,
+        (KeyKind::EcdsaP521, EcdsaHash::Sha512) => &algorithms::ECDSA_P521_SHA512_ASN1,
+        (KeyKind::Rsa | KeyKind::ShortRsa | KeyKind::Ed25519, _) => return None,
+    })
 }
 
 /// A key that the TLS handshake does not support. Holds a description of the key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "must have a supported key: RSA with 1024 to 8192 bits, ECDSA on P-256 or P-384, or Ed25519 (got {0})"
+    "must have a supported key: RSA with 1024 to 8192 bits, ECDSA on P-256, P-384 or P-521, or Ed25519 (got {0})"
 )]
 pub struct UnusableKey(String);
 
 /// The OIDs and names of common unsupported algorithms and curves, for error messages.
-const UNUSABLE: [(&str, &str); 9] = [
+const UNUSABLE: [(&str, &str); 8] = [
     ("1.2.840.10040.4.1", "DSA"),
     ("1.2.840.113549.1.1.10", "RSA that is bound to PSS signatures"),
     ("1.3.101.113", "Ed448"),
     ("1.3.132.0.10", "ECDSA on secp256k1"),
     ("1.2.840.10045.3.1.1", "ECDSA on P-192"),
     ("1.3.132.0.33", "ECDSA on P-224"),
-    ("1.3.132.0.35", "ECDSA on P-521"),
     ("1.3.36.3.3.2.8.1.1.7", "ECDSA on brainpoolP256r1"),
     ("1.3.36.3.3.2.8.1.1.11", "ECDSA on brainpoolP384r1"),
 ];
@@ -81,6 +129,7 @@ fn unusable(identifier: &str) -> UnusableKey {
 fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey<'a>, UnusableKey> {
     const P256: &str = "1.2.840.10045.3.1.7";
     const P384: &str = "1.3.132.0.34";
+    const P521: &str = "1.3.132.0.35";
     const UNCOMPRESSED: u8 = 4;
 
     let unnamed = || UnusableKey("a curve that is described instead of named".to_owned());
@@ -90,6 +139,7 @@ fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicK
     let (kind, coordinate_bytes) = match identifier.as_str() {
         P256 => (KeyKind::EcdsaP256, 32),
         P384 => (KeyKind::EcdsaP384, 48),
+        P521 => (KeyKind::EcdsaP521, 66),
         other => return Err(unusable(other)),
     };
     if bytes.len() == 1 + 2 * coordinate_bytes {
@@ -100,14 +150,24 @@ fn point<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicK
             _ => {}
         }
     }
-    let curve = if kind == KeyKind::EcdsaP256 { curve::P256 } else { curve::P384 };
-    let point =
-        curve.decompress(bytes).ok_or_else(|| UnusableKey("a point that is not on its curve".to_owned()))?;
+    let point = decompress(kind, bytes, coordinate_bytes);
+    let point = point.ok_or_else(|| UnusableKey("a point that is not on its curve".to_owned()))?;
     Ok(PublicKey { kind, bytes: point.into() })
 }
 
+/// Converts a compressed SEC 1 point (prefix 2 or 3, then x) to the uncompressed form (prefix 4, then x and y).
+fn decompress(curve: KeyKind, point: &[u8], coordinate_bytes: usize) -> Option<Vec<u8>> {
+    let [2 | 3, x @ ..] = point else { return None };
+    let parsed = ParsedPublicKey::new(ecdsa(curve, EcdsaHash::Sha256)?, point).ok()?;
+    // The library writes a SubjectPublicKeyInfo, which ends with the uncompressed point.
+    let encoded = parsed.as_der().ok()?;
+    let encoded: &[u8] = encoded.as_ref();
+    let whole = &encoded[encoded.len().checked_sub(1 + 2 * coordinate_bytes)?..];
+    (whole[1..=coordinate_bytes] == *x).then(|| whole.to_vec())
+}
+
 fn rsa<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey<'a>, UnusableKey> {
-    /// *ring* accepts exponents of up to 33 bits.
+    /// The libraries accept exponents of up to 33 bits.
     const EXPONENT_MAX: u64 = (1 << 33) - 1;
 
     let malformed = || UnusableKey("malformed RSA".to_owned());
@@ -122,7 +182,7 @@ fn rsa<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey
     if exponent.is_none_or(|value| !(3..=EXPONENT_MAX).contains(&value) || value % 2 == 0) {
         return Err(UnusableKey("RSA with an unusual exponent".to_owned()));
     }
-    // Counted in whole bytes, as *ring* does: the product of two primes of 1024 bits may have 2047.
+    // Counted in whole bytes: the product of two primes of 1024 bits may have 2047.
     let bits = key.modulus.iter().skip_while(|byte| **byte == 0).count() * 8;
     let kind = match bits {
         1024..2048 => KeyKind::ShortRsa,
@@ -132,11 +192,46 @@ fn rsa<'a>(spki: &SubjectPublicKeyInfo<'_>, bytes: &'a [u8]) -> Result<PublicKey
     Ok(PublicKey { kind, bytes: bytes.into() })
 }
 
-/// Whether the content of a DER integer is a positive number in its shortest form, as *ring* demands.
+/// Whether the content of an integer is a positive number in its shortest form, as DER demands.
 fn is_positive(content: &[u8]) -> bool {
     match content {
         [0, next, ..] => *next >= 0x80,
         [first, ..] => (1..0x80).contains(first),
         [] => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{KeyPair, PublicKeyData as _};
+
+    use super::*;
+
+    #[test]
+    fn compressed_points_are_expanded_or_rejected() {
+        for (kind, algorithm, size) in [
+            (KeyKind::EcdsaP256, &rcgen::PKCS_ECDSA_P256_SHA256, 32),
+            (KeyKind::EcdsaP384, &rcgen::PKCS_ECDSA_P384_SHA384, 48),
+            (KeyKind::EcdsaP521, &rcgen::PKCS_ECDSA_P521_SHA512, 66),
+        ] {
+            for _ in 0..8 {
+                let whole = KeyPair::generate_for(algorithm).unwrap().der_bytes().to_vec();
+                let with = |prefix| [&[prefix], &whole[1..=size]].concat();
+                let prefix = 2 + whole[2 * size] % 2;
+                assert_eq!(decompress(kind, &with(prefix), size).as_ref(), Some(&whole));
+                assert_ne!(decompress(kind, &with(5 - prefix), size).unwrap(), whole, "the opposite point");
+                assert_eq!(decompress(kind, &with(4), size), None);
+                assert_eq!(decompress(kind, &with(prefix)[..size], size), None);
+            }
+            // About half of all x values have no point on the curve.
+            let point = |last| [&[2][..], &vec![0; size - 1], &[last]].concat();
+            let found = (0..40).filter(|last| decompress(kind, &point(*last), size).is_some()).count();
+            assert!((8..32).contains(&found), "{found}");
+            assert_eq!(
+                decompress(kind, &[vec![2], vec![0xff; size]].concat(), size),
+                None,
+                "x exceeds the prime"
+            );
+        }
     }
 }

@@ -160,7 +160,6 @@ def the_cause_of_a_refusal_is_named(stage):
     fleet.connect(rsa.issue("rsa-sha512", algorithm=hashes.SHA512()))
     fleet.connect(rsa.issue("pss", **pss(32)))
     for certificate in (
-        ca.issue("sha512", algorithm=hashes.SHA512()),
         ca.issue("sha224", algorithm=hashes.SHA224()),
         rsa.issue("long-salt", **pss(222)),
     ):
