@@ -219,6 +219,18 @@ pub(super) fn names_config(text: &str) -> bool {
     named_kind(text) == Some(Kind::Config)
 }
 
+/// The topics with replies to commands that a built-in pattern does not spell out. A reply belongs to its caller and
+/// may hold a device's secrets, so such a pattern does not let an application read it.
+pub(super) fn unnamed_replies(pattern: &str) -> Option<&'static str> {
+    let mut levels = pattern.split('/');
+    match (levels.next()?, levels.nth(1), levels.next()) {
+        (DEVICES, Some("events" | "+"), Some("replies")) | (LIFECYCLE, Some("command"), _) => None,
+        (DEVICES, ..) => Some("$devices/+/events/replies/#"),
+        (LIFECYCLE, ..) => Some("$lifecycle/+/command"),
+        _ => None,
+    }
+}
+
 /// The key and the value of a level of the form `[KEY=VALUE]`.
 pub(super) fn parse_condition(level: &str) -> Option<(&str, &str)> {
     level.strip_circumfix('[', ']')?.split_once('=')

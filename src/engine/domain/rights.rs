@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 
 use super::pattern::{
     DeviceAttributes, LISTED, LabelCondition, exception, expand, is_built_in, is_listed, literal_prefix,
-    names_config, overlap, split_condition, without_listed,
+    names_config, overlap, split_condition, unnamed_replies, without_listed,
 };
 use super::rule::{Action, Rule};
 use super::topic_list::TopicList;
@@ -133,7 +133,7 @@ pub struct Right<'a> {
     pub pattern: Cow<'a, str>,
     /// The label that the topic's device must have.
     pub condition: Option<LabelCondition>,
-    /// The expanded exceptions of the pattern's list that overlap the pattern.
+    /// The expanded exceptions of the pattern's list that overlap the pattern, and the replies that it does not name.
     pub exceptions: Vec<SmolStr>,
     /// The position of the rule in the list, from 0.
     pub position: usize,
@@ -259,7 +259,10 @@ impl<'a> DeviceRights<'a> {
             }
             _ => (expand(entry, &self.device)?, None),
         };
-        let overlapping = exceptions.iter().filter(|excepted| overlap(excepted, &pattern).is_some());
+        let is_stated = |replies: &&str| exceptions.iter().any(|excepted| excepted == replies);
+        let replies = unnamed_replies(entry).filter(|it| action == Action::Subscribe && !is_stated(it));
+        let all = exceptions.iter().map(|excepted| &**excepted).chain(replies);
+        let overlapping = all.filter(|excepted| overlap(excepted, &pattern).is_some());
         let excludes_config = action == Action::Subscribe && !names_config(entry);
         Some(Right {
             exceptions: overlapping.map(SmolStr::new).collect(),

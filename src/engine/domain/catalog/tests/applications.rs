@@ -273,19 +273,33 @@ fn a_reused_name_inherits_devices_only_through_a_condition_on_the_name() {
     }
 }
 
+/// An owner's app with `events/#` received the replies to support's calls.
 #[test]
-fn hiding_command_replies_takes_two_exceptions() {
+fn only_a_pattern_that_spells_out_replies_grants_them() {
     let mut fixture = homes(0);
-    let patterns = [
-        "$devices/[owner={id}]/events/#",
-        "$lifecycle/[owner={id}]/+",
-        "{except}$devices/+/events/replies/#",
-        "{except}$lifecycle/+/command",
-    ];
-    let topics = ["$devices/pump/events", "$devices/pump/events/replies/7", "$lifecycle/pump/command"];
-    for (count, expected) in [(2, [true, true, true]), (3, [true, false, true]), (4, [true, false, false])] {
+    let (replies, command) = ("$devices/pump/events/replies/7", "$lifecycle/pump/command");
+    let topics = [replies, "$devices/pump/events/replies/7/failed", command];
+    for device in ["+", "pump", "[owner={id}]"] {
+        for kind in ["events", "+"] {
+            for tail in ["#", "+/#", "+/+", "+/7/failed", "replies/#"] {
+                let pattern = format!("$devices/{device}/{kind}/{tail}");
+                set_rules(&mut fixture, vec![rule("user", &[], &[&pattern])]);
+                let is_named = tail.starts_with("replies");
+                assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), [is_named, is_named, false], "{pattern}");
+            }
+        }
+        for kind in ["#", "+", "command"] {
+            let pattern = format!("$lifecycle/{device}/{kind}");
+            set_rules(&mut fixture, vec![rule("user", &[], &[&pattern])]);
+            assert_eq!(may_read(&fixture, "dora", command), kind == "command", "{pattern}");
+            assert_eq!(may_read(&fixture, "dora", "$lifecycle/pump/connected"), kind != "command", "{pattern}");
+        }
+    }
+    let patterns = ["$devices/#", "$lifecycle/#", "$devices/+/events/replies/#"];
+    for (count, has_replies) in [(2, false), (3, true)] {
         set_rules(&mut fixture, vec![rule("user", &[], &patterns[..count])]);
-        assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), expected, "{count}");
+        assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), [has_replies, has_replies, false]);
+        assert!(may_read(&fixture, "dora", "$devices/pump/events/door/replies"));
     }
 }
 
