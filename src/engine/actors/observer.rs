@@ -13,6 +13,7 @@
 //! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Instant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -28,7 +29,7 @@ use crate::actors::message::route::Route;
 use crate::actors::message::{OutgoingMessage, author};
 use crate::actors::routing::fan_out;
 use crate::actors::routing::log_routes::{LogRoute, StoredRoutes};
-use crate::actors::shard::{Control, Shards};
+use crate::actors::shard::{Control, Shards, sample_of_stored};
 use crate::actors::space::Space;
 use crate::actors::space::changes::SubscriberChange;
 use crate::actors::space::shared_subscriptions::ChangedBy;
@@ -85,7 +86,7 @@ impl ApplyObserver for Observer {
             self.note_presence(catalog, event);
         }
         match event {
-            Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, .. } => {
+            Event::PermanentSet { space, topic, payload, properties, qos, origin, publisher, at, .. } => {
                 let session = origin.and_then(|session| catalog.session(session));
                 let follow = |route: &LogRoute| {
                     self.note_spooled(catalog, space, route, payload.len());
@@ -104,7 +105,8 @@ impl ApplyObserver for Observer {
                         author: author.as_ref(),
                         ..OutgoingMessage::new(payload, properties, *qos)
                     };
-                    self.deliver_along(catalog, route, &message);
+                    let read_at = origin.and_then(|_| sample_of_stored(index, *at));
+                    self.deliver_along(catalog, route, &message, read_at);
                 };
                 // A connected client's command does nothing else, so no event that invalidates routes is outstanding.
                 let is_connected = origin.is_some_and(|id| id.node != 0) && session.is_some();
@@ -279,15 +281,15 @@ impl Observer {
             self.note_spooled(catalog, &space.id, &route, message.payload.bytes().len());
         }
         if let Some(route) = &route.connections {
-            self.deliver_along(catalog, route, message);
+            self.deliver_along(catalog, route, message, None);
         }
     }
 
-    fn deliver_along(&self, catalog: &Catalog, route: &Route, message: &OutgoingMessage<'_>) {
+    fn deliver_along(&self, catalog: &Catalog, route: &Route, message: &OutgoingMessage<'_>, read_at: Option<Instant>) {
         // Only shared subscriptions take turns.
         let topic = if route.groups.is_empty() { "" } else { route.topic.as_str() };
         let turn = catalog.applied_index() as usize + usize::from(home_of_topic(topic.as_bytes(), u16::MAX));
-        fan_out::deliver_own_copy(&self.shards, route, message, turn);
+        fan_out::deliver_own_copy(&self.shards, route, message, turn, read_at);
     }
 
     /// Schedules a monitoring message if an event may have changed what applications see of a device.

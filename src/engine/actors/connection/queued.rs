@@ -136,6 +136,7 @@ impl LiveSession {
             let message = OutgoingMessage::new(packet.payload, packet.properties, packet.qos);
             let message =
                 OutgoingMessage { publisher: Some(slot), author: Some(&self.client), tag, ..message };
+            shard.begin_sample(1);
             missing += fan_out::deliver_once(
                 shard,
                 (&environment.spaces, &environment.catalog),
@@ -143,6 +144,7 @@ impl LiveSession {
                 &message,
                 Some(pending),
             );
+            shard.end_sample();
         }
         let answer = PublishAnswer::new(packet.qos, packet_identifier, Reason::Success);
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
@@ -382,10 +384,14 @@ impl LiveSession {
         shard.start_chunk();
         for _ in 0..SENT_AT_ONCE_MAX.get() {
             match shard.feeds().next_message(target) {
-                Ok(next) => match self.encode_queued(environment, shard, target, &next) {
-                    Ok(frame) => shard.feeds().send(target, &next, frame.as_ref()),
-                    Err(reason) => shard.feeds().skip(target, &next, reason),
-                },
+                Ok(next) => {
+                    shard.begin_queued_sample(target, next.message.at);
+                    match self.encode_queued(environment, shard, target, &next) {
+                        Ok(frame) => shard.feeds().send(target, &next, frame.as_ref()),
+                        Err(reason) => shard.feeds().skip(target, &next, reason),
+                    }
+                    shard.end_sample();
+                }
                 Err(turn) => return turn,
             }
         }

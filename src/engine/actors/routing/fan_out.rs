@@ -2,6 +2,7 @@
 //! subscribers.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::actors::address::slot::{LocalSlot, PendingSlot};
 use crate::actors::message::route::{
@@ -281,22 +282,28 @@ pub(crate) fn collect(
 /// Delivers a message to local subscribers, except shared subscriptions, from a thread that is not a shard. The caller
 /// must limit its own rate.
 pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>) {
+    deliver_sampled(shards, route, message, None);
+}
+
+/// With `read_at`, samples the latency of the first copy.
+fn deliver_sampled(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, mut read_at: Option<Instant>) {
     if route.names.is_empty() {
         return;
     }
     let mut batches: Vec<ShardBatch> = shards.iter().map(|_| ShardBatch::new(route.tenant)).collect();
     collect(&route.names, message, &mut batches, &mut Vec::new());
-    for (shard, batch) in shards.iter().zip(batches) {
+    for (shard, mut batch) in shards.iter().zip(batches) {
         if !batch.is_empty() {
+            batch.followed = read_at.take().map(|read_at| (0, read_at));
             shard.push(batch);
         }
     }
 }
 
 /// Delivers this node's copy of a message that every node produces. With the same `turn`, all nodes pick the same
-/// member of a shared subscription, and only that member's node delivers.
-pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, turn: usize) {
-    deliver_on_this_node(shards, route, message);
+/// member of a shared subscription, and only that member's node delivers. With `read_at`, samples the latency.
+pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, turn: usize, read_at: Option<Instant>) {
+    deliver_sampled(shards, route, message, read_at);
     for SharedSubscriptionTarget { name, group, .. } in &route.groups {
         let member = group.member_at(turn);
         if member.node_id.is_none() {

@@ -7,6 +7,7 @@ use std::task::Waker;
 use super::buffer::Transport;
 use super::pause::PauseReason;
 use super::waiters::{ConnectionWork, CreditClaim};
+use crate::clock;
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;
@@ -84,6 +85,8 @@ pub trait PublishWatcher {
 pub struct Link {
     /// The byte stream. Borrowed for the length of one read or write only.
     pub transport: RefCell<Box<dyn Transport>>,
+    /// When the connection was accepted.
+    pub(super) accepted_at: Timestamp,
     /// Wakes the connection's task; set by every poll of its read stream.
     waker: RefCell<Option<Waker>>,
     /// While set, nothing is handled.
@@ -145,6 +148,7 @@ impl Link {
     pub fn new(transport: Box<dyn Transport>) -> Self {
         Self {
             transport: RefCell::new(transport),
+            accepted_at: clock::now(),
             waker: RefCell::new(None),
             paused: Cell::new(None),
             is_draining: Cell::new(false),

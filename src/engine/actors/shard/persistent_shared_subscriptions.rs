@@ -389,6 +389,7 @@ impl PersistentSharedSubscriptions<'_> {
             &AssignedMessage { group, hops: 0, name, message: &message },
             member,
         );
+        self.shard.begin_queued_sample(member.slot.into(), queued.at);
         let sent = match packet {
             MemberPacket::Plain(payload) => {
                 self.shard.deliver_queued_plain(member.slot.into(), &scratch, &payload).map(|()| None)
@@ -402,6 +403,7 @@ impl PersistentSharedSubscriptions<'_> {
                 })
             }
         };
+        self.shard.end_sample();
         self.shard.scratch = scratch;
         sent
     }

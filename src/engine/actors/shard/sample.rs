@@ -9,6 +9,8 @@ use crate::actors::address::slot::LocalSlot;
 pub struct Sampler {
     /// PUBLISH packets handled since the last sample was due.
     pub(super) handled: u32,
+    /// The same for messages from queues. With one count, a regular mix of both kinds would always sample the same one.
+    pub(super) dequeued: u32,
     /// When the sampled message was read. Cleared once its first copy is in an outbox.
     pub(super) read_at: Option<Instant>,
     pub(super) followed: Option<Followed>,

@@ -102,3 +102,28 @@ fn a_message_is_followed_into_another_shard() {
     write_now(&mut to, slot);
     assert_eq!((measured(&from), measured(&to)), (0, 1));
 }
+
+/// Messages from queues were never sampled.
+#[test]
+fn a_queued_message_counts_from_its_publish_unless_its_subscriber_was_offline() {
+    let (mut shard, slot, _client) = shard(0, 100_000);
+    for (published_at, expected) in [(Timestamp::default(), 0), (clock::now().plus_seconds(60), 1)] {
+        for _ in 0..SAMPLE_INTERVAL {
+            shard.begin_queued_sample(slot.into(), published_at);
+            shard.deliver_plain(slot.into(), b"0123456789", &None);
+            shard.end_sample();
+        }
+        write_now(&mut shard, slot);
+        assert_eq!(measured(&shard), expected);
+    }
+}
+
+#[test]
+fn stored_messages_are_sampled_at_any_distance_in_the_log() {
+    let published_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 1_000_000_000);
+    for distance in [1, 2, 3, 8, 64, 1000] {
+        let samples: Vec<_> = (0..6400).filter_map(|it| sample_of_stored(1 + it * distance, published_at)).collect();
+        assert!((80..120).contains(&samples.len()), "{distance}: {}", samples.len());
+        assert!(samples[0].elapsed() > Duration::from_millis(500));
+    }
+}

@@ -85,6 +85,7 @@ impl SpaceActor {
                     &route,
                     &message,
                     turn_of(&route.topic),
+                    None,
                 );
             }
         }
