@@ -156,6 +156,7 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::AuthorityNameTaken { .. }
         | Rejection::AuthorityTaken { .. }
         | Rejection::RolloutExists { .. }
+        | Rejection::IdempotencyKeyReused { .. }
         | Rejection::TokenTaken => Code::AlreadyExists,
         Rejection::InvalidAlias(_)
         | Rejection::TooManyAliases { .. }

@@ -9,6 +9,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegistrySettings {
     pub mailbox_s: Option<u32>,
+    pub support_commands: Option<Vec<String>>,
     pub reject_expired_certificates: Option<bool>,
     pub disconnect_expired_certificates: Option<bool>,
     pub private_monitoring: Option<bool>,
@@ -23,6 +24,7 @@ pub struct RegistrySettings {
 pub enum ShownValue {
     Flag(bool),
     Number(u32),
+    List(Vec<String>),
     /// In fleet file syntax.
     Text(String),
 }
@@ -32,6 +34,7 @@ impl RegistrySettings {
     pub fn shown(&self) -> Vec<(SpaceSetting, ShownValue)> {
         let Self {
             mailbox_s,
+            support_commands,
             reject_expired_certificates,
             disconnect_expired_certificates,
             private_monitoring,
@@ -43,6 +46,10 @@ impl RegistrySettings {
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
         let rows = [
             (SpaceSetting::Mailbox, mailbox.map(ShownValue::Text)),
+            (
+                SpaceSetting::SupportCommands,
+                support_commands.clone().filter(|it| !it.is_empty()).map(ShownValue::List),
+            ),
             (SpaceSetting::RejectExpiredCertificates, flag(*reject_expired_certificates)),
             (SpaceSetting::DisconnectExpiredCertificates, flag(*disconnect_expired_certificates)),
             (SpaceSetting::PrivateMonitoring, flag(*private_monitoring)),
@@ -64,6 +71,7 @@ impl From<&pb::Settings> for RegistrySettings {
     fn from(settings: &pb::Settings) -> Self {
         Self {
             mailbox_s: settings.mailbox_s,
+            support_commands: settings.support_commands.clone().map(|it| it.filters),
             reject_expired_certificates: settings.reject_expired_certificates,
             disconnect_expired_certificates: settings.disconnect_expired_certificates,
             private_monitoring: settings.private_monitoring,
@@ -78,6 +86,7 @@ impl From<&pb::Registry> for RegistrySettings {
     fn from(registry: &pb::Registry) -> Self {
         Self {
             mailbox_s: registry.mailbox_s,
+            support_commands: registry.support_commands.clone().map(|it| it.filters),
             reject_expired_certificates: registry.reject_expired_certificates,
             disconnect_expired_certificates: registry.disconnect_expired_certificates,
             private_monitoring: registry.private_monitoring,

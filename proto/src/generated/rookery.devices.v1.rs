@@ -1947,6 +1947,10 @@ pub struct Command {
     /// The size of the whole reply.
     #[prost(uint32, tag = "234")]
     pub reply_bytes: u32,
+    /// For a finished call: `answered`, `not-sent` or `unknown`. Otherwise empty. After `unknown`, the device may have
+    /// executed the call, even if its status is `expired` or `canceled`.
+    #[prost(string, tag = "235")]
+    pub outcome: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Command {
     const NAME: &'static str = "Command";
@@ -2111,7 +2115,8 @@ pub mod command_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR. SUPPORT suffices for a
+    /// command without a `key` whose subtopic is in the registry's `support_commands`.
     #[derive(Debug, Clone)]
     pub struct CommandServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2195,11 +2200,15 @@ pub mod command_service_client {
         /// Calls a connected device, and returns the finished command with the device's reply. A call never waits for the
         /// device to connect, is written at most once, and is never written after its timeout.
         ///
-        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call. After
-        /// DEADLINE_EXCEEDED with the reason `NO_REPLY`, after UNAVAILABLE, and without a response, the device may have
-        /// executed it. Both reasons have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`:
-        /// `offline`, `not-subscribed`, `via-gateway` or `not-written`. For at least two minutes, a retry with the same token
-        /// and `idempotency-key` header returns the outcome of the original call.
+        /// Requires the `idempotency-key` header. For at least two minutes, a retry with the same token and key returns the
+        /// outcome of the original call. A different call with that key fails with ALREADY_EXISTS.
+        ///
+        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call.
+        /// INVALID_ARGUMENT, UNAUTHENTICATED, PERMISSION_DENIED, NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION and
+        /// RESOURCE_EXHAUSTED mean that this request sent nothing. After any other error, such as DEADLINE_EXCEEDED with the
+        /// reason `NO_REPLY` or a proxy's 502, and without a response, the device may have executed the call. Both reasons
+        /// have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`: `offline`, `not-subscribed`,
+        /// `via-gateway` or `not-written`.
         pub async fn call(
             &mut self,
             request: impl tonic::IntoRequest<super::CallDeviceRequest>,
@@ -2222,7 +2231,8 @@ pub mod command_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Sends a command, and returns once a quorum has stored it on disk. A retry with the same `idempotency-key` header
-        /// returns the original command for as long as that command is kept.
+        /// returns the original command for as long as that command is kept. A different command with that key fails with
+        /// ALREADY_EXISTS.
         pub async fn send(
             &mut self,
             request: impl tonic::IntoRequest<super::SendCommandRequest>,
@@ -2359,22 +2369,28 @@ pub mod command_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
-    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR.
+    /// Sends and tracks device commands. Reads require the READER role, and changes require OPERATOR. SUPPORT suffices for a
+    /// command without a `key` whose subtopic is in the registry's `support_commands`.
     pub trait CommandService: Send + Sync + 'static {
         /// Calls a connected device, and returns the finished command with the device's reply. A call never waits for the
         /// device to connect, is written at most once, and is never written after its timeout.
         ///
-        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call. After
-        /// DEADLINE_EXCEEDED with the reason `NO_REPLY`, after UNAVAILABLE, and without a response, the device may have
-        /// executed it. Both reasons have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`:
-        /// `offline`, `not-subscribed`, `via-gateway` or `not-written`. For at least two minutes, a retry with the same token
-        /// and `idempotency-key` header returns the outcome of the original call.
+        /// Requires the `idempotency-key` header. For at least two minutes, a retry with the same token and key returns the
+        /// outcome of the original call. A different call with that key fails with ALREADY_EXISTS.
+        ///
+        /// FAILED_PRECONDITION with the reason `NOT_SENT` guarantees that the device never receives the call.
+        /// INVALID_ARGUMENT, UNAUTHENTICATED, PERMISSION_DENIED, NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION and
+        /// RESOURCE_EXHAUSTED mean that this request sent nothing. After any other error, such as DEADLINE_EXCEEDED with the
+        /// reason `NO_REPLY` or a proxy's 502, and without a response, the device may have executed the call. Both reasons
+        /// have `command_id` and `device_id` as metadata, and `NOT_SENT` also has `cause`: `offline`, `not-subscribed`,
+        /// `via-gateway` or `not-written`.
         fn call(
             &self,
             request: Request<super::CallDeviceRequest>,
         ) -> impl Future<Output = Result<Response<super::Command>, Status>> + Send;
         /// Sends a command, and returns once a quorum has stored it on disk. A retry with the same `idempotency-key` header
-        /// returns the original command for as long as that command is kept.
+        /// returns the original command for as long as that command is kept. A different command with that key fails with
+        /// ALREADY_EXISTS.
         fn send(
             &self,
             request: Request<super::SendCommandRequest>,

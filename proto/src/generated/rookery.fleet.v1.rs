@@ -555,6 +555,10 @@ pub struct Settings {
     /// default is `never`. Responses have the entries in a canonical order.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// Registries only. The commands that the SUPPORT role may call, send and cancel; none by default. An update replaces
+    /// the whole list. Needs data format 12.
+    #[prost(message, optional, tag = "380")]
+    pub support_commands: ::core::option::Option<SubtopicFilters>,
     /// Registries only. How many persistent sessions the clients with one device's username may have, up to
     /// `quotas.sessions_per_login_max`. The default is 0, which means `quotas.sessions_per_device_max`. Does not apply to
     /// applications. Needs data format 11.
@@ -569,6 +573,23 @@ impl ::prost::Name for Settings {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.fleet.v1.Settings".into()
+    }
+}
+/// Selects commands by their subtopic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubtopicFilters {
+    /// Up to 64 topic filters for the part of the topic after `commands/`, such as `defrost` or `diag/#`.
+    #[prost(string, repeated, tag = "1")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SubtopicFilters {
+    const NAME: &'static str = "SubtopicFilters";
+    const PACKAGE: &'static str = "rookery.fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.fleet.v1.SubtopicFilters".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.fleet.v1.SubtopicFilters".into()
     }
 }
 /// The limits of a persistent session's queue. Exceeding one drops the oldest messages. Each limit is either a number or
@@ -1223,6 +1244,9 @@ pub struct Registry {
     /// As in `Settings`. An export omits it while it is `never`.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `Settings`. An export omits it while it is empty.
+    #[prost(message, optional, tag = "380")]
+    pub support_commands: ::core::option::Option<SubtopicFilters>,
     /// As in `Settings`. An export omits it while it is 0.
     #[prost(uint32, optional, tag = "350")]
     pub sessions_per_device: ::core::option::Option<u32>,

@@ -519,6 +519,9 @@ pub struct SessionSettings {
     /// In its canonical text. A snapshot omits it while it is off. From format 7 on.
     #[prost(string, optional, tag = "252")]
     pub silent_after: ::core::option::Option<::prost::alloc::string::String>,
+    /// A snapshot omits it while it is empty. From format 12 on.
+    #[prost(message, optional, tag = "380")]
+    pub support_commands: ::core::option::Option<SupportCommands>,
     /// 0 means the cluster's quota, and a snapshot omits it. From format 11 on.
     #[prost(uint32, optional, tag = "350")]
     pub sessions_per_device: ::core::option::Option<u32>,
@@ -564,6 +567,22 @@ impl ::prost::Name for SessionSettings {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.storage.v1.SessionSettings".into()
+    }
+}
+/// The subtopics of the commands that the role `support` may send.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SupportCommands {
+    #[prost(string, repeated, tag = "1")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SupportCommands {
+    const NAME: &'static str = "SupportCommands";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.SupportCommands".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.SupportCommands".into()
     }
 }
 /// A registry.
@@ -1611,6 +1630,9 @@ pub struct DeviceCommand {
     /// Why a call was not sent, with the same values as in the API.
     #[prost(string, tag = "374")]
     pub not_sent: ::prost::alloc::string::String,
+    /// Identifies the whole payload of a request with an idempotency key; otherwise 0. From format 12 on.
+    #[prost(fixed64, tag = "375")]
+    pub payload_digest: u64,
 }
 /// Nested message and enum types in `DeviceCommand`.
 pub mod device_command {

@@ -260,8 +260,11 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         ("rookery.devices.v1.AlarmService", "Acknowledge" | "Mute" | "Unmute") => {
             Needed::Action(ApiAction::Assist)
         }
-        ("rookery.devices.v1.CommandService", "Call" | "Send" | "Cancel")
-        | ("rookery.devices.v1.AlarmService", "Clear")
+        // The handler also requires `Operate`, unless the registry allows the command to support staff.
+        ("rookery.devices.v1.CommandService", "Call" | "Send" | "Cancel") => {
+            Needed::Action(ApiAction::Assist)
+        }
+        ("rookery.devices.v1.AlarmService", "Clear")
         | ("rookery.devices.v1.TwinService", "Update" | "Resend") => Needed::Action(ApiAction::Operate),
         // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")

@@ -27,6 +27,7 @@ use super::authority::authority;
 use super::rule::{rule, rules_of_request};
 use super::settings::{
     limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
+    support_commands,
 };
 use super::timestamp;
 use crate::api::credential::read_certificate;
@@ -158,6 +159,7 @@ impl Context {
                 disconnect_expired_certificates: registry.disconnect_expired_certificates,
                 private_monitoring: registry.private_monitoring,
                 strict_topics: registry.strict_topics,
+                support_commands: support_commands(registry.support_commands.as_ref())?,
                 silent_after: silent_after(registry.silent_after.as_deref())?,
                 sessions_per_device: registry.sessions_per_device,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
@@ -396,6 +398,9 @@ pub fn registry_to_pb(
         seen,
         private_monitoring: Some(registry.attributes.sessions.topics.private_monitoring),
         strict_topics: Some(registry.attributes.sessions.topics.strict_topics),
+        support_commands: Some(&registry.attributes.sessions.support_commands)
+            .filter(|it| !it.is_empty())
+            .map(|it| pb::SubtopicFilters { filters: it.to_vec() }),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
         sessions_per_device: Some(registry.attributes.sessions.sessions_per_device).filter(|max| *max > 0),
         authorities: (!authorities.is_empty()).then_some(pb::AuthorityList { authorities }),

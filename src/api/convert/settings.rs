@@ -4,6 +4,7 @@ use rookery_engine::domain::catalog::{QueueLimitsPatch, SpaceSettingsPatch};
 use rookery_engine::domain::queue::policy::{LimitSetting, QueueSettings};
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_engine::domain::silent_after::SilentAfter;
+use rookery_engine::domain::support_commands::SupportCommands;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::api::validate::FieldViolation;
@@ -71,6 +72,17 @@ pub fn silent_after(text: Option<&str>) -> Result<Option<SilentAfter>, FieldViol
     text.map(str::parse::<SilentAfter>)
         .transpose()
         .map_err(|error| FieldViolation::new("silent_after", error))
+}
+
+/// Validates the `support_commands` setting; `None` if it is absent.
+///
+/// # Errors
+/// If a filter is invalid.
+pub fn support_commands(
+    list: Option<&pb::SubtopicFilters>,
+) -> Result<Option<SupportCommands>, FieldViolation> {
+    let commands = list.map(|list| SupportCommands::new(&list.filters));
+    commands.transpose().map_err(|error| FieldViolation::new("support_commands", error))
 }
 
 fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {

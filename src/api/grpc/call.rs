@@ -125,6 +125,10 @@ pub fn accept_for<M: prost::Message + Name>(
 }
 
 impl Call {
+    pub fn has_idempotency_key(&self) -> bool {
+        self.idempotency_key.is_some()
+    }
+
     /// Returns a random number. With an idempotency key, returns the same number for every retry on `resource`.
     pub fn repeatable_number(&self, resource: &str) -> u64 {
         let Some(IdempotencyKey { method, key }) = &self.idempotency_key else { return rand::random() };

@@ -13,12 +13,15 @@ use rookery_engine::domain::device_command::{
 };
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::not_sent::NotSentCause;
+use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::CommandService};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
 use super::call::{Backend, Call, accept, not_found};
 use super::status::scan::{SCANS_MAX, on_own_thread};
+use crate::api::access::decision::denied;
 use crate::api::audit::{AffectedResource, FailedAfterChange};
 use crate::api::convert::timestamp;
 use crate::api::error::{ApiError, with_metadata};
@@ -52,6 +55,50 @@ impl CommandApi {
         self.backend.admit_wait(call, kind, space.as_ref())
     }
 
+    /// Checks that the caller may send or cancel a command, and names the command in the audit record.
+    async fn authorize(
+        &self,
+        call: &Call,
+        device: &DeviceId,
+        command: &MailboxCommand,
+    ) -> Result<(), ApiError> {
+        call.audit.set_detail(audit_detail(command));
+        let (catalog, token) = (&self.backend.catalog, &call.caller.token);
+        let check = || catalog.read(|catalog| check_role(catalog, token, device, command));
+        if check().is_ok() {
+            return Ok(());
+        }
+        // Another node may have just created the device, or allowed the command.
+        catalog.catch_up(None).await?;
+        check()
+    }
+
+    /// Authorizes a new command, and prepares it for the comparison with retries.
+    async fn prepare(
+        &self,
+        call: &Call,
+        device: &DeviceId,
+        command: MailboxCommand,
+    ) -> Result<MailboxCommand, ApiError> {
+        self.authorize(call, device, &command).await?;
+        let is_repeatable = call.has_idempotency_key() && self.backend.catalog.supports(Feature::SAFE_CALLS);
+        Ok(if is_repeatable { command.with_payload_digest() } else { command })
+    }
+
+    /// Proxies and HTTP libraries retry by themselves, so only a key keeps a call from being executed twice.
+    fn require_key(&self, call: &Call) -> Result<(), ApiError> {
+        if call.has_idempotency_key() {
+            return Ok(());
+        }
+        if self.backend.catalog.supports(Feature::SAFE_CALLS) {
+            let rule = "is required: send this header with a new value for each call, such as a UUID, and with the \
+                        same value for its retries";
+            return Err(FieldViolation::new("idempotency-key", rule).into());
+        }
+        self.backend.event_log.calls.note_missing_key(&call.caller.token.id, clock::now());
+        Ok(())
+    }
+
     /// Those of the named rollouts that have selected the device, or will. The command is already stored, so a failed
     /// evaluation keeps all names instead of failing the call.
     async fn selecting(&self, id: &DeviceId, rollouts: Vec<String>) -> Vec<String> {
@@ -71,6 +118,41 @@ impl CommandApi {
             Ok(names)
         });
         evaluation.await.unwrap_or(rollouts)
+    }
+}
+
+/// An operator may send and cancel any command, and support staff only the registry's `support_commands`.
+fn check_role(
+    catalog: &Catalog,
+    token: &ApiToken,
+    device: &DeviceId,
+    command: &MailboxCommand,
+) -> Result<(), ApiError> {
+    if token.allows(ApiAction::Operate) {
+        return Ok(());
+    }
+    let registry = catalog.require_registry(catalog.require_device(device.as_str())?.registry_id.as_str())?;
+    let (folder, allowed) = (&registry.attributes.folder_id, &registry.attributes.sessions.support_commands);
+    let subtopic = command.subtopic.as_deref();
+    let subject = match subtopic {
+        _ if token.allows_in(folder, ApiAction::Operate) => return Ok(()),
+        None => "a command without a subtopic".to_owned(),
+        Some(text) if !allowed.allows(subtopic) => {
+            format!("the subtopic {text:?} is not in the registry's support_commands")
+        }
+        Some(_) if !command.key.is_empty() => {
+            "a command with a key, which replaces other commands".to_owned()
+        }
+        Some(_) if token.allows_in(folder, ApiAction::Assist) => return Ok(()),
+        Some(_) => "a command".to_owned(),
+    };
+    Err(ApiError::Denied(format!("{subject}: {}", denied(token, ApiAction::Operate, Some(folder)))))
+}
+
+fn audit_detail(command: &MailboxCommand) -> String {
+    match &command.subtopic {
+        Some(subtopic) => format!("command_id={} subtopic={subtopic}", command.id),
+        None => format!("command_id={}", command.id),
     }
 }
 
@@ -99,6 +181,7 @@ fn to_pb(device: &DeviceId, command: &MailboxCommand) -> pb::Command {
         overtakes: Vec::new(),
         via_gateway: false,
         call: command.is_call(),
+        outcome: command.final_outcome().map_or("", CallOutcome::as_str).to_owned(),
         payload_bytes: command.original_payload_bytes.max(command.payload.len() as u32),
         reply_bytes: command.original_reply_bytes().unwrap_or(command.reply().len() as u32),
     }
@@ -168,9 +251,14 @@ impl CommandService for CommandApi {
             expects_reply: !request.no_reply,
             ..MailboxCommand::call(id, checked_payload(request.payload)?, clock::now(), timeout_s)
         };
+        let command = self.prepare(&call, &device, command).await?;
+        self.require_key(&call)?;
         let _waiting = self.admit_wait(&call, WaitKind::DeviceCall, &device)?;
         let wait = Duration::from_secs(timeout_s.into()) + CALL_GRACE;
+        let (counted, created_at) = (self.backend.event_log.calls.begin(), command.created_at);
         let ended = self.backend.catalog_for(&call).call_device(&device, command, wait).await;
+        // A retry finds the call of an earlier request, which has counted it.
+        counted.end(ended.as_ref().ok().filter(|it| it.created_at == created_at).map(|it| it.call_outcome()));
         call_response(&device, &*ended.map_err(ApiError::from)?)
     }
 
@@ -190,11 +278,8 @@ impl CommandService for CommandApi {
             attempts_max: request.max_attempts,
             ..MailboxCommand::new(id, payload, clock::now(), lifetime_s)
         };
-        let sent = self
-            .backend
-            .catalog_for(&call)
-            .change_command(MailboxChange::send(device.clone(), command))
-            .await;
+        let command = self.prepare(&call, &device, command).await?;
+        let sent = self.backend.catalog_for(&call).send_command(&device, command).await;
         let sent = sent.map_err(ApiError::from)?;
         let (overtakes, via_gateway) = self.backend.catalog.read(|catalog| {
             catalog
@@ -240,6 +325,13 @@ impl CommandService for CommandApi {
     ) -> Result<Response<pb::Command>, Status> {
         let (call, request) = accept(request)?;
         let (device, id) = (DeviceId::new(&request.device_id), command_id(&request.command_id)?);
+        let catalog = &self.backend.catalog;
+        let find = || catalog.read(|catalog| catalog.require_command(&device, id).cloned());
+        if find().is_err() {
+            // Another node may have just accepted the command.
+            catalog.catch_up(None).await.map_err(ApiError::from)?;
+        }
+        self.authorize(&call, &device, &*find().map_err(ApiError::from)?).await?;
         let change =
             MailboxChange { device: device.clone(), id, at: clock::now(), step: MailboxStep::Cancel };
         let canceled = self.backend.catalog_for(&call).change_command(change).await;

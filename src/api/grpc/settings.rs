@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use super::call::{Backend, accept};
 use crate::api::convert::settings::{
     limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
+    support_commands,
 };
 use crate::api::discarding;
 use crate::api::error::ApiError;
@@ -37,6 +38,8 @@ impl SettingsApi {
                 backend_queue: Some(limits_to_pb(sessions.backend_queue)),
                 discard: false,
                 mailbox_s: is_registry.then_some(sessions.mailbox_s),
+                support_commands: is_registry
+                    .then(|| pb::SubtopicFilters { filters: sessions.support_commands.to_vec() }),
                 reject_expired_certificates: is_registry.then_some(sessions.reject_expired_certificates),
                 disconnect_expired_certificates: is_registry
                     .then_some(sessions.disconnect_expired_certificates),
@@ -81,6 +84,7 @@ impl SettingsService for SettingsApi {
             .map_err(ApiError::from)?;
         let sessions = SpaceSettingsPatch {
             mailbox_s: mailbox(request.mailbox_s).map_err(ApiError::from)?,
+            support_commands: support_commands(request.support_commands.as_ref()).map_err(ApiError::from)?,
             reject_expired_certificates: request.reject_expired_certificates,
             disconnect_expired_certificates: request.disconnect_expired_certificates,
             private_monitoring: request.private_monitoring,

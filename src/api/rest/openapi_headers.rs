@@ -8,9 +8,12 @@ use crate::api::validate::Alphabet;
 
 const YANDEX_PREFIX: &str = "yandex.cloud.iot.";
 
+/// The only method that requires `Idempotency-Key`.
+const CALL: &str = "rookery.devices.v1.CommandService.Call";
+
 /// Rookery's own methods that honour `Idempotency-Key`. In the Yandex API, every method that returns an operation does.
 const IDEMPOTENT_METHODS: [&str; 8] = [
-    "rookery.devices.v1.CommandService.Call",
+    CALL,
     "rookery.devices.v1.CommandService.Send",
     "rookery.devices.v1.CredentialService.DisableDevice",
     "rookery.devices.v1.CredentialService.EnableDevice",
@@ -101,7 +104,7 @@ pub fn parameters(method: &MethodDescriptor) -> impl Iterator<Item = Json> {
         json!({
             "name": header.name,
             "in": "header",
-            "required": false,
+            "required": header.name == "Idempotency-Key" && method.full_name() == CALL,
             "description": header.description,
             "schema": { "type": header.kind },
         })

@@ -31,6 +31,7 @@ pub(super) const KINDS: &[&WarningKind] = &[
     &WarningKind::QUOTAS_DIFFER,
     &WarningKind::DRAIN_RATE_TOO_LOW,
     &WarningKind::ANONYMOUS_ACCESS_DIFFERS,
+    &WarningKind::CALLS_WITHOUT_KEY,
     &WarningKind::AUTHORITY_UNDECIDED,
     &WarningKind::AUTHORITY_LENIENT,
     &WarningKind::ALARM_RULE_PROBLEM,
@@ -300,6 +301,19 @@ impl WarningKind {
         russian: [
             "Настроенные квоты различаются",
             "Действует значение кластера. Задайте всем узлам одинаковый раздел [quotas] и перезапустите изменённые.",
+        ],
+    };
+
+    /// A token calls devices without an idempotency key, while the cluster still accepts that. This is a notice.
+    pub const CALLS_WITHOUT_KEY: Self = Self {
+        code: "calls_without_key",
+        english: [
+            "Calls without an Idempotency-Key",
+            "Make these callers send the header. Their calls will fail once the cluster writes data format 12.",
+        ],
+        russian: [
+            "Вызовы без Idempotency-Key",
+            "Добавьте заголовок в этих клиентах. С формата данных 12 их вызовы будут отклоняться.",
         ],
     };
 

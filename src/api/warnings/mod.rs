@@ -15,6 +15,7 @@
 pub mod alarms;
 pub mod anonymous;
 pub mod backlogs;
+pub mod calls;
 pub mod certificates;
 pub mod clients;
 pub mod dropped;

@@ -1,7 +1,7 @@
 //! The warnings that only this node knows about.
 
 use rookery_engine::actors::environment::Environment;
-use rookery_engine::store::Store;
+use rookery_engine::store::{Feature, Store};
 use rookery_identity::Identities;
 use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
@@ -9,7 +9,7 @@ use rookery_proto::rookery::node::v1::{AskWarnings, Backlog, NodeWarnings};
 use super::NodeConditions;
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
-use crate::api::warnings::{clients, dropped, memory, spool};
+use crate::api::warnings::{calls, clients, dropped, memory, spool};
 use crate::diagnosis::language::Language;
 
 /// Collects this node's warnings. Runs on a blocking thread, and must not wait for the disk or the network.
@@ -35,6 +35,9 @@ pub fn collect(
     }
     memory::add_node(&mut notices, &catalog, &environment.spaces, backlogs);
     monitor.load.add_notices(&mut notices);
+    if !environment.catalog.supports(Feature::SAFE_CALLS) {
+        calls::add_missing_keys(&mut notices, &catalog, &environment.event_log.calls);
+    }
     name_conflicts(store, &mut warnings, &mut notices);
     if let Some(detail) = drain.rate_shortfall() {
         notices.add(&WarningKind::DRAIN_RATE_TOO_LOW, Affected::Cluster, 0, &detail);

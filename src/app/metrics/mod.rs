@@ -1,8 +1,10 @@
 //! The Prometheus metrics and health checks that the operations listener serves.
 //! [`name_samples`] maps IDs to names, [`login_samples`] covers single sign-on, and [`rollout_samples`] rollouts.
 //! [`certificate_samples`] covers the expiry of device certificates, and [`backup_samples`] the last backup.
+//! [`call_samples`] covers calls to devices.
 
 mod backup_samples;
+mod call_samples;
 mod certificate_samples;
 pub mod fleet_samples;
 pub mod health;

@@ -17,8 +17,8 @@ use rookery_engine::store::{NodeStatus, Store};
 use rookery_engine::verify::password::PasswordVerifier;
 
 use super::{
-    backup_samples, fleet_samples, health, identity_samples, login_samples, output_samples, problem_samples,
-    queue_samples, shared_subscription_samples, usage_samples,
+    backup_samples, call_samples, fleet_samples, health, identity_samples, login_samples, output_samples,
+    problem_samples, queue_samples, shared_subscription_samples, usage_samples,
 };
 use crate::app::monitor::serving;
 use crate::app::parts::ListenerParts;
@@ -92,6 +92,7 @@ pub fn operations(
         of_spaces,
         login_samples::source(parts),
         backup_samples::source(parts),
+        call_samples::source(parts),
         usage_samples::resources(parts),
         usage_samples::memory_parts(parts),
         problem_samples::source(Arc::clone(parts.monitor)),
@@ -144,7 +145,7 @@ fn space_samples(environment: &Environment) -> Vec<Sample> {
         Sample::counter("log_lines_lost", "Lines not written to standard error", logging::lines_lost()),
         Sample::histogram(
             "delivery_seconds",
-            "From PUBLISH to a local subscriber's socket, for one message in 64",
+            "From PUBLISH to a connected subscriber's socket, for one live, queued or stored message in 64",
             total(environment, |shard| &shard.delivery_times),
         ),
         Sample::histogram(

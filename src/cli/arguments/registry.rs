@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use rookery_engine::domain::silent_after::SilentAfter;
+use rookery_engine::domain::support_commands::SupportCommands;
 
 use super::authority::AuthorityCommand;
 use super::cluster::Confirmed;
@@ -80,6 +81,10 @@ pub struct CreateRegistryArguments {
     /// turns this off, as in new registries
     #[arg(long, value_name = "TIME", value_parser = period::mailbox, conflicts_with = "no_wait")]
     pub mailbox: Option<u32>,
+    /// Subtopics of the commands that the role support may send, such as 'defrost,diag/#'. An empty value allows none,
+    /// as in new registries
+    #[arg(long, value_name = "FILTER,...", conflicts_with = "no_wait")]
+    pub support_commands: Option<SupportCommands>,
     /// Reject connections with an expired client certificate. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(conflicts_with = "no_wait")]
@@ -109,6 +114,10 @@ pub struct UpdateRegistryArguments {
     /// turns this off, as in new registries
     #[arg(long, value_name = "TIME", value_parser = period::mailbox)]
     pub mailbox: Option<u32>,
+    /// Subtopics of the commands that the role support may send, such as 'defrost,diag/#'. An empty value allows none,
+    /// as in new registries
+    #[arg(long, value_name = "FILTER,...")]
+    pub support_commands: Option<SupportCommands>,
     /// Reject connections with an expired client certificate. On in new registries
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub reject_expired_certificates: Option<bool>,

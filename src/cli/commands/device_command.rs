@@ -215,6 +215,9 @@ fn as_text_output(answer: &DynamicMessage) -> Result<Value, CliError> {
     let all = Value::from_message(answer, Spelling::Snake)?;
     let mut shown = Value::Object(Vec::new());
     shown.push_text("status", &command.status);
+    if !command.outcome.is_empty() {
+        shown.push_text("outcome", &command.outcome);
+    }
     shown.push_text("id", &command.id);
     shown.push("done", Value::Bool(command.done));
     shown.push("attempts", Value::Number(command.attempts.into()));
@@ -255,6 +258,10 @@ fn as_text_output(answer: &DynamicMessage) -> Result<Value, CliError> {
 fn row(answer: &DynamicMessage) -> Result<Value, CliError> {
     let command: pb::Command = typed(answer)?;
     let mut row = Value::facts(answer, Spelling::Snake)?;
+    // The status of an answered call says more: whether the device succeeded.
+    if matches!(command.outcome.as_str(), "not-sent" | "unknown") {
+        row.replace("status", Value::Text(command.outcome.clone()));
+    }
     for (name, bytes) in [("payload", &command.payload), ("reply", &command.reply)] {
         let cell = match as_text(bytes) {
             Some(text) => abridged(text, CELL_CHARACTERS_MAX, "..."),

@@ -1,5 +1,7 @@
 //! `rookery registry`.
 
+use rookery_engine::domain::support_commands::SupportCommands;
+
 use super::CommandContext;
 use crate::arguments::registry::RegistryCommand;
 use crate::error::CliError;
@@ -22,6 +24,7 @@ impl CommandContext {
             RegistryCommand::Create(arguments) => {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
+                    support_commands: arguments.support_commands.as_ref().map(SupportCommands::to_vec),
                     reject_expired_certificates: arguments.reject_expired_certificates,
                     disconnect_expired_certificates: arguments.disconnect_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,
@@ -34,6 +37,7 @@ impl CommandContext {
             RegistryCommand::Update(arguments) => {
                 let settings = RegistrySettings {
                     mailbox_s: arguments.mailbox,
+                    support_commands: arguments.support_commands.as_ref().map(SupportCommands::to_vec),
                     reject_expired_certificates: arguments.reject_expired_certificates,
                     disconnect_expired_certificates: arguments.disconnect_expired_certificates,
                     private_monitoring: arguments.topics.private_monitoring,

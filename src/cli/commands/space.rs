@@ -1,6 +1,7 @@
 //! `create`, `get` and `update` of registries and brokers, including the settings that the Yandex API lacks.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
 use tonic::Code;
@@ -34,6 +35,7 @@ impl CommandContext {
             let text = "--disconnect-expired-certificates needs --reject-expired-certificates";
             return Err(CliError::NotDone(text.to_owned()));
         }
+        self.require_features(registry).await?;
         let created = self.create_in_folder(kind, arguments).await?;
         let refused_publish = arguments.refused_publish.filter(|it| *it == RefusedPublishArgument::Drop);
         match settings_request(refused_publish, arguments.sessions, registry) {
@@ -80,6 +82,7 @@ impl CommandContext {
         let id = kind.id_of(&mut self.client, &arguments.target.reference()).await?;
         // Validate the other flags first, so that an invalid one changes nothing.
         let has_others = !folder_changes(arguments)?.is_empty();
+        self.require_features(registry).await?;
         self.approve_settings(&id, arguments.sessions, registry, retained).await?;
         if let Some(mut request) = settings {
             if arguments.discard {
@@ -96,6 +99,14 @@ impl CommandContext {
             return self.update_in_folder(kind, arguments).await;
         }
         self.print_spaces(kind, &[Reference::Id(id)]).await
+    }
+
+    /// A server of the previous release would silently ignore the settings that it lacks.
+    async fn require_features(&mut self, registry: &RegistrySettings) -> Result<(), CliError> {
+        if registry.support_commands.as_ref().is_some_and(|filters| !filters.is_empty()) {
+            self.client.require_feature(Feature::SUPPORT_COMMANDS).await?;
+        }
+        Ok(())
     }
 
     async fn update_settings(&mut self, id: &str, mut request: Json) -> Result<(), CliError> {
@@ -168,6 +179,7 @@ fn settings_request(
     };
     let RegistrySettings {
         mailbox_s,
+        support_commands,
         reject_expired_certificates,
         disconnect_expired_certificates,
         private_monitoring,
@@ -184,6 +196,7 @@ fn settings_request(
         "device_queue": limits(sessions.device_queue),
         "backend_queue": limits(sessions.backend_queue),
         "mailbox_s": mailbox_s,
+        "support_commands": support_commands.as_ref().map(|filters| json!({ "filters": filters })),
         "reject_expired_certificates": reject_expired_certificates,
         "disconnect_expired_certificates": disconnect_expired_certificates,
         "private_monitoring": private_monitoring,

@@ -41,6 +41,10 @@ impl CommandContext {
         if fleet.errors.count() == 0 {
             super::folders::check(&mut self.client, &fleet.objects).await?;
             names::mark(&mut fleet.objects, arguments)?;
+            fleet.features.dedup();
+            for feature in std::mem::take(&mut fleet.features) {
+                Box::pin(self.client.require_feature(feature)).await?;
+            }
         }
         if arguments.deleted_within.is_some() {
             // An older server would ignore the limit, and restore everything.

@@ -33,6 +33,7 @@ pub fn registry_fields(settings: &RegistrySettings, spelling: Spelling) -> Vec<(
         match value {
             ShownValue::Flag(is_on) => (name, Value::Bool(is_on)),
             ShownValue::Text(text) => (name, Value::Text(text)),
+            ShownValue::List(texts) => (name, Value::List(texts.into_iter().map(Value::Text).collect())),
             ShownValue::Number(count) => (name, Value::Number(count.into())),
         }
     });

@@ -13,9 +13,9 @@
 //! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::Instant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use rookery_thresholds::Threshold;
@@ -285,7 +285,13 @@ impl Observer {
         }
     }
 
-    fn deliver_along(&self, catalog: &Catalog, route: &Route, message: &OutgoingMessage<'_>, read_at: Option<Instant>) {
+    fn deliver_along(
+        &self,
+        catalog: &Catalog,
+        route: &Route,
+        message: &OutgoingMessage<'_>,
+        read_at: Option<Instant>,
+    ) {
         // Only shared subscriptions take turns.
         let topic = if route.groups.is_empty() { "" } else { route.topic.as_str() };
         let turn = catalog.applied_index() as usize + usize::from(home_of_topic(topic.as_bytes(), u16::MAX));

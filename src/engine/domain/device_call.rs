@@ -29,6 +29,25 @@ pub enum CallOutcome {
     Unknown,
 }
 
+impl CallOutcome {
+    /// The names of all outcomes.
+    pub const NAMES: [&'static str; 3] = ["answered", "not-sent", "unknown"];
+
+    /// The position of the outcome in [`Self::NAMES`].
+    pub const fn index(self) -> usize {
+        match self {
+            Self::Answered => 0,
+            Self::NotSent(_) => 1,
+            Self::Unknown => 2,
+        }
+    }
+
+    /// The name in the API, in lifecycle events and in metrics.
+    pub const fn as_str(self) -> &'static str {
+        Self::NAMES[self.index()]
+    }
+}
+
 impl MailboxCommand {
     /// Creates a call that has no subtopic, and expects a reply.
     pub fn call(id: CommandId, payload: Bytes, now: Timestamp, timeout_s: u32) -> Self {
@@ -49,6 +68,11 @@ impl MailboxCommand {
             _ if self.is_done() => CallOutcome::Answered,
             _ => CallOutcome::Unknown,
         }
+    }
+
+    /// The outcome of a finished call; `None` for any other command.
+    pub fn final_outcome(&self) -> Option<CallOutcome> {
+        (self.is_call() && self.is_done()).then(|| self.call_outcome())
     }
 
     /// The highest QoS with which the command is sent. A call is never resent, and its reply acknowledges it. With

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
 
 use super::address::DEVICES;
 use super::id::DeviceId;
@@ -142,6 +143,8 @@ pub struct MailboxCommand {
     pub payload: Bytes,
     /// The size of a payload that has been truncated; otherwise 0. Not recorded before format 11.
     pub original_payload_bytes: u32,
+    /// Identifies the whole payload, if a request can repeat the command's ID; otherwise 0. From format 12 on.
+    pub payload_digest: u64,
     /// The properties, in MQTT 5 encoding.
     pub properties: Box<[u8]>,
     /// Whether the command finishes only when the device replies.
@@ -215,6 +218,7 @@ impl MailboxCommand {
             key: Box::default(),
             payload,
             original_payload_bytes: 0,
+            payload_digest: 0,
             properties: Box::default(),
             expects_reply: false,
             created_at: now,
@@ -228,6 +232,30 @@ impl MailboxCommand {
             done_at: None,
             ending: None,
         }
+    }
+
+    /// Sets [`Self::payload_digest`] of a new command.
+    #[must_use]
+    pub fn with_payload_digest(self) -> Self {
+        Self { payload_digest: digest(&self.payload), ..self }
+    }
+
+    /// The first field in which a new command with the same ID asks for something else than this one. A retry may have
+    /// another deadline. Without a digest, only the size and the kept part of the payload can be compared.
+    pub fn difference_from(&self, new: &Self) -> Option<&'static str> {
+        let has_other_payload = match (self.payload_digest, self.original_payload_bytes) {
+            (0, 0) => self.payload != new.payload,
+            (0, bytes) => bytes as usize != new.payload.len() || !new.payload.starts_with(&self.payload),
+            (known, _) => known != digest(&new.payload),
+        };
+        let fields = [
+            ("subtopic", self.subtopic != new.subtopic),
+            ("payload", has_other_payload),
+            ("kind of reply", self.expects_reply != new.expects_reply),
+            ("key", self.key != new.key),
+            ("max_attempts", self.attempts_max != new.attempts_max),
+        ];
+        fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
     }
 
     /// The truncated reply; empty if there is none.
@@ -356,6 +384,11 @@ impl MailboxCommand {
     }
 }
 
+/// Never 0.
+fn digest(payload: &[u8]) -> u64 {
+    u64::from_be_bytes(*Sha256::digest(payload).first_chunk().expect("a hash has 32 bytes")).max(1)
+}
+
 /// A command that a connection must send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Handover {
@@ -397,6 +430,38 @@ mod tests {
             assert_eq!(CommandId::of_reply(other), None, "{other}");
         }
         assert_eq!(CommandId::of_reply(&format!("events/replies/{id}/progress")), None);
+    }
+
+    /// "lock" with the key of an earlier "unlock" got that call's outcome, and was never sent.
+    #[test]
+    fn a_changed_byte_of_the_payload_is_found_whatever_the_command_still_keeps() {
+        let call = |payload: &[u8], timeout_s| {
+            MailboxCommand::call(
+                CommandId(1),
+                Bytes::copy_from_slice(payload),
+                Timestamp::default(),
+                timeout_s,
+            )
+        };
+        for bytes in [1, SHOWN_BYTES_MAX, SHOWN_BYTES_MAX + 1, PAYLOAD_BYTES_MAX] {
+            let payload = vec![0; bytes];
+            let pending = call(&payload, 10).with_payload_digest();
+            let mut finished = MailboxCommand { original_payload_bytes: bytes as u32, ..pending.clone() };
+            finished.finish(CommandStatus::Succeeded, None);
+            let outcome = MailboxCommand::clone(&Arc::new(finished.clone()).outcome_only());
+            for first in [pending, finished, outcome] {
+                let without_digest = MailboxCommand { payload_digest: 0, ..first.clone() };
+                for kept in [&first, &without_digest] {
+                    assert_eq!(kept.difference_from(&call(&payload, 3)), None);
+                    assert_eq!(kept.difference_from(&call(&payload[1..], 10)), Some("payload"));
+                }
+                for position in [0, bytes / 2, bytes - 1] {
+                    let mut other = payload.clone();
+                    other[position] = 1;
+                    assert_eq!(first.difference_from(&call(&other, 10)), Some("payload"));
+                }
+            }
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use super::address::CanonicalTopic;
 use super::alarm::event::AlarmDetails;
 use super::connection_event::End;
+use super::device_call::CallOutcome;
 use super::device_command::MailboxCommand;
 use super::device_type::DeviceType;
 use super::id::{DeviceId, RegistryId};
@@ -177,6 +178,8 @@ struct CommandFields<'a> {
     reply_bytes: Option<u32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     call: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<&'static str>,
     replaced_by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure_reason: Option<String>,
@@ -197,6 +200,7 @@ impl<'a> CommandFields<'a> {
             reply: STANDARD.encode(command.reply()),
             reply_bytes: command.original_reply_bytes(),
             call: command.is_call(),
+            outcome: command.final_outcome().map(CallOutcome::as_str),
             replaced_by: command.replaced_by().map(|id| id.to_string()).unwrap_or_default(),
             failure_reason: command.failure_reason(),
             subtopic: command.subtopic.as_deref().unwrap_or_default(),

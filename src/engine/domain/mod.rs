@@ -20,6 +20,7 @@
 //! * device management: [`device_command`], [`device_call`] with [`not_sent`], [`twin`], the thresholds of
 //!   [`silent_after`], and provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its
 //!   certificates;
+//! * the commands that support staff may send: [`support_commands`];
 //! * external authentication: an [`identity`] source supplies [`claims`], which map to an [`external_identity`], whose
 //!   session has an [`external_credential`] with a [`label_source`] and a [`topic_list`];
 //! * reporting and formatting: [`monitoring`], [`lifecycle`], [`connection_event`], [`client_limit`], [`missing_rule`],
@@ -78,6 +79,7 @@ pub mod rule_warnings;
 pub mod running_time;
 pub mod session;
 pub mod subscription;
+pub mod support_commands;
 pub mod topic_settings;
 
 pub mod alarm;

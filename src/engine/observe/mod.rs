@@ -3,11 +3,12 @@
 //! Reading order: [`health`], then [`metrics`] with [`histogram`]. [`record_log`] stores the [`connection_log`] and the
 //! [`audit_log`], which queries read in [`log_blocks`]. [`refusals`] logs rejected clients, and [`refused_clients`]
 //! lists them. [`traces`] creates spans, and `otlp` exports them. [`incidents`] tracks the clients that have missed
-//! messages. [`memory`] measures the process against its limit.
+//! messages. [`memory`] measures the process against its limit. [`calls`] counts calls to devices.
 //!
 //! Invariant: this module does not depend on the code that it measures, which registers callbacks instead.
 
 pub mod audit_log;
+pub mod calls;
 pub mod connection_log;
 pub mod health;
 pub mod histogram;

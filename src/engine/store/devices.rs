@@ -8,7 +8,7 @@ use rookery_cluster::Urgency;
 use super::catalog::{CatalogHandle, unexpected};
 use super::error::StoreError;
 use crate::clock;
-use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome};
+use crate::domain::catalog::{Command, MailboxChange, MailboxStep, Outcome, Rejection};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::id::DeviceId;
 use crate::domain::token::ApiToken;
@@ -28,6 +28,19 @@ impl CatalogHandle {
         }
     }
 
+    /// Sends a command, or returns the one that has its ID.
+    ///
+    /// # Errors
+    /// [`Rejection::IdempotencyKeyReused`] if that is another command, or any other [`StoreError`].
+    pub async fn send_command(
+        &self,
+        device: &DeviceId,
+        command: MailboxCommand,
+    ) -> Result<Arc<MailboxCommand>, StoreError> {
+        let first = self.change_command(MailboxChange::send(device.clone(), command.clone())).await?;
+        check_repeated(first, &command)
+    }
+
     /// Makes a call, or joins the one with its ID, and waits for it to finish. Returns its latest state, which is
     /// pending if `at_most` has passed or the device was deleted.
     ///
@@ -43,8 +56,8 @@ impl CatalogHandle {
         let ended = self.waits().commands.wait(id);
         let find = || self.read(|catalog| catalog.require_command(device, id).ok().cloned());
         let accepted = match find() {
-            Some(first) => first,
-            None => self.change_command(MailboxChange::send(device.clone(), call)).await?,
+            Some(first) => check_repeated(first, &call)?,
+            None => self.send_command(device, call).await?,
         };
         if accepted.is_done() {
             return Ok(accepted);
@@ -104,5 +117,16 @@ impl CatalogHandle {
         if token.last_used_at.is_none_or(|last| last.plus_seconds(TOKEN_USE_S) <= at) {
             self.submit(&Command::TokenUsed { id: token.id.clone(), at }, Urgency::Background, drop);
         }
+    }
+}
+
+/// The catalog ignores a command whose ID it knows, so its caller must not be told the outcome of another request.
+fn check_repeated(
+    first: Arc<MailboxCommand>,
+    new: &MailboxCommand,
+) -> Result<Arc<MailboxCommand>, StoreError> {
+    match first.difference_from(new) {
+        Some(field) => Err(Rejection::IdempotencyKeyReused { id: first.id, field }.into()),
+        None => Ok(first),
     }
 }

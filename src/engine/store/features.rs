@@ -51,6 +51,11 @@ impl Feature {
     /// Tokens and issuers with the role `support` or `audit-reader`.
     pub const SUPPORT_ROLES: Self = Self::since(FORMAT_12, "the roles support and audit-reader");
 
+    /// The registry setting `support_commands`.
+    pub const SUPPORT_COMMANDS: Self = Self::since(FORMAT_12, "registries with `support_commands`");
+    /// A call needs an idempotency key, and a command with a key stores the digest of its payload.
+    pub const SAFE_CALLS: Self = Self::since(FORMAT_12, "calls that require an idempotency key");
+
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {
         Self { format, name }
@@ -64,6 +69,7 @@ impl Feature {
     /// The feature that a non-default value of a registry or broker setting needs, if the previous release lacks it.
     pub const fn of_setting(setting: SpaceSetting) -> Option<Self> {
         match setting {
+            SpaceSetting::SupportCommands => Some(Self::SUPPORT_COMMANDS),
             SpaceSetting::SessionExpiry
             | SpaceSetting::DeviceQueueMessages
             | SpaceSetting::DeviceQueueBytes

@@ -51,7 +51,7 @@ rookery.admin.v1.TokenService denied: AddKey Create List Revoke
 rookery.admin.v1.UsageService viewer: Get denied: UpdateQuotas
 rookery.devices.v1.AlarmService viewer: List support: Acknowledge operator: Clear
 rookery.devices.v1.AuthorityService viewer: List denied: Add ClearRevocations Link LockOut Remove Revoke Unblock
-rookery.devices.v1.CommandService reader: Get List operator: Call Cancel Send
+rookery.devices.v1.CommandService reader: Get List support: Call Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: CheckCertificate DisableDevice EnableDevice
 rookery.devices.v1.ImportService denied: ParseCsv
 rookery.devices.v1.RolloutService reader: Get List ListDevices denied: Cancel Pause Resume Start

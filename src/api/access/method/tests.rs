@@ -106,8 +106,8 @@ rookery.devices.v1.AuthorityService
   EA: Remove Revoke Unblock
   vRSOEA: List
 rookery.devices.v1.CommandService
-  OEA: Call Cancel Send
   RSOEA: Get List
+  SOEA: Call Cancel Send
 rookery.devices.v1.CredentialService
   EA: CheckCertificate DisableDevice EnableDevice
   vRSOEA: ListCertificates

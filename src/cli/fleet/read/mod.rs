@@ -36,6 +36,7 @@ use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::input::document::TextEncoding;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 pub use self::credentials::{PasswordLocation, PasswordReference};
@@ -46,7 +47,7 @@ use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 31] = [
+const REGISTRY_KEYS: [&str; 32] = [
     "id",
     "name",
     "folder",
@@ -71,6 +72,7 @@ const REGISTRY_KEYS: [&str; 31] = [
     "device_queue",
     "backend_queue",
     "mailbox",
+    "support_commands",
     "authorities",
     "revocations",
     "kept_labels",
@@ -205,6 +207,8 @@ pub struct FleetFile {
     pub lists_issuers: bool,
     /// Whether any file has the key `authenticators`.
     pub lists_authenticators: bool,
+    /// What the files use that a server of the previous release would silently ignore.
+    pub features: Vec<Feature>,
     /// The errors and notes found so far.
     pub errors: FileErrors,
     /// Positions of the IDs and names seen so far, by scope and value, for detecting duplicates.
@@ -264,6 +268,9 @@ impl FleetFile {
         let refused_publish = self.refused_publish(&mut fields, path).unwrap_or_default().into();
         let sessions = sessions::settings(&mut fields, path, &mut self.errors);
         let mailbox_s = sessions::value(&mut fields, "mailbox", path, &mut self.errors, period::mailbox);
+        let support_commands = sessions::support_commands(&mut fields, path, &mut self.errors);
+        let allows_commands = support_commands.as_ref().is_some_and(|it| !it.filters.is_empty());
+        self.features.extend(allows_commands.then_some(Feature::SUPPORT_COMMANDS));
         let authorities = self.authorities(&mut fields, directory, path);
         let disabled = self.flag(&mut fields, "disabled", path);
         let strict_topics = self.flag(&mut fields, "strict_topics", path);
@@ -296,6 +303,7 @@ impl FleetFile {
             device_queue: sessions.device_queue,
             backend_queue: sessions.backend_queue,
             mailbox_s,
+            support_commands,
             reject_expired_certificates: self.flag(&mut fields, "reject_expired_certificates", path),
             disconnect_expired_certificates: self.flag(&mut fields, "disconnect_expired_certificates", path),
             kept_labels: self.kept_labels(&mut fields, path),

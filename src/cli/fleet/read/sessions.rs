@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use rookery_engine::domain::silent_after::SilentAfter;
+use rookery_engine::domain::support_commands::SupportCommands;
 use rookery_proto::rookery::fleet::v1 as pb;
 
 use crate::session_settings::{GivenSessionSettings, LIMIT_KEYS, seconds, set_limit};
@@ -26,6 +27,20 @@ pub(super) fn silent_after(
 ) -> Option<String> {
     value(registry, "silent_after", path, errors, str::parse::<SilentAfter>)
         .map(|setting| setting.to_string())
+}
+
+/// Parses the list `support_commands`.
+pub(super) fn support_commands(
+    registry: &mut Fields,
+    path: &Path<'_>,
+    errors: &mut FileErrors,
+) -> Option<pb::SubtopicFilters> {
+    let (node, path) = (registry.take("support_commands")?, Path::Key(path, "support_commands"));
+    let location = node.location;
+    let nodes = node.into_list(&path, errors);
+    let filters: Vec<_> = nodes.into_iter().filter_map(|node| node.into_text(&path, errors)).collect();
+    SupportCommands::new(&filters).map_err(|error| errors.add(location, &path, error)).ok()?;
+    Some(pb::SubtopicFilters { filters })
 }
 
 /// Parses `sessions_per_device`.

@@ -286,7 +286,12 @@ pub fn deliver_on_this_node(shards: &Shards, route: &Route, message: &OutgoingMe
 }
 
 /// With `read_at`, samples the latency of the first copy.
-fn deliver_sampled(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, mut read_at: Option<Instant>) {
+fn deliver_sampled(
+    shards: &Shards,
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    mut read_at: Option<Instant>,
+) {
     if route.names.is_empty() {
         return;
     }
@@ -302,7 +307,13 @@ fn deliver_sampled(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>
 
 /// Delivers this node's copy of a message that every node produces. With the same `turn`, all nodes pick the same
 /// member of a shared subscription, and only that member's node delivers. With `read_at`, samples the latency.
-pub fn deliver_own_copy(shards: &Shards, route: &Route, message: &OutgoingMessage<'_>, turn: usize, read_at: Option<Instant>) {
+pub fn deliver_own_copy(
+    shards: &Shards,
+    route: &Route,
+    message: &OutgoingMessage<'_>,
+    turn: usize,
+    read_at: Option<Instant>,
+) {
     deliver_sampled(shards, route, message, read_at);
     for SharedSubscriptionTarget { name, group, .. } in &route.groups {
         let member = group.member_at(turn);

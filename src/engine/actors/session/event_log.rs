@@ -22,6 +22,7 @@ use crate::mqtt::packet::connect::ConnectReturnCode;
 use crate::mqtt::packet_type::PacketType;
 use crate::mqtt::reason::Reason;
 use crate::mqtt::violation::Violation;
+use crate::observe::calls::CallStatistics;
 use crate::observe::connection_log::{ConnectionLog, ConnectionRecord, Level};
 use crate::observe::incidents::{Incident, IncidentKind, IncidentTable};
 use crate::observe::refusals::{self, TARGET};
@@ -84,6 +85,8 @@ pub struct EventLog {
     pub dropped_deliveries: IncidentTable,
     /// The queue sizes of the sessions that may be deleted at a quota.
     pub displaced_queues: DisplacedQueues,
+    /// The calls to devices through this node.
+    pub calls: CallStatistics,
     repeats: Mutex<Repeats>,
 }
 
@@ -97,6 +100,7 @@ impl EventLog {
             dropped_publishes: IncidentTable::default(),
             dropped_deliveries: IncidentTable::default(),
             displaced_queues: DisplacedQueues::default(),
+            calls: CallStatistics::default(),
             repeats: Mutex::default(),
         }
     }

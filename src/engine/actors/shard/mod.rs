@@ -94,11 +94,11 @@ use std::sync::Arc;
 
 use crate::actors::forward::Forwarding;
 
-pub use sampler::sample_of_stored;
 pub use acknowledgement::DUP_FLAG;
 pub use batches::QueueShortage;
 pub use inbox::{Control, Inspection, SLOW_AFTER_S, ShardHandle, Shards};
 pub use queueing::QueuePublisher;
+pub use sampler::sample_of_stored;
 pub use state::{OutboxLimits, ShardState};
 
 thread_local! {

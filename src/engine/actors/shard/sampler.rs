@@ -28,7 +28,8 @@ pub fn sample_of_stored(index: u64, published_at: Timestamp) -> Option<Instant> 
 }
 
 fn instant_of(at: Timestamp) -> Option<Instant> {
-    clock::monotonic().checked_sub(Duration::from_nanos(clock::now().nanoseconds.saturating_sub(at.nanoseconds)))
+    clock::monotonic()
+        .checked_sub(Duration::from_nanos(clock::now().nanoseconds.saturating_sub(at.nanoseconds)))
 }
 
 impl ShardState {

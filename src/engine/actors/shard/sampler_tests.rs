@@ -122,7 +122,8 @@ fn a_queued_message_counts_from_its_publish_unless_its_subscriber_was_offline() 
 fn stored_messages_are_sampled_at_any_distance_in_the_log() {
     let published_at = Timestamp::from_nanoseconds(clock::now().nanoseconds - 1_000_000_000);
     for distance in [1, 2, 3, 8, 64, 1000] {
-        let samples: Vec<_> = (0..6400).filter_map(|it| sample_of_stored(1 + it * distance, published_at)).collect();
+        let samples: Vec<_> =
+            (0..6400).filter_map(|it| sample_of_stored(1 + it * distance, published_at)).collect();
         assert!((80..120).contains(&samples.len()), "{distance}: {}", samples.len());
         assert!(samples[0].elapsed() > Duration::from_millis(500));
     }

@@ -150,6 +150,12 @@ pub enum Rejection {
     /// Only a pending command that the device has not acknowledged can be canceled.
     #[error("command {id} cannot be canceled: its status is {}", status.as_str())]
     NotWaiting { id: CommandId, status: CommandStatus },
+    /// The command with the ID of a request's idempotency key differs from the request.
+    #[error(
+        "idempotency-key: the key was already used for command {id}, which has another {field}; this request was \
+         not sent, so repeat it with a new key"
+    )]
+    IdempotencyKeyReused { id: CommandId, field: &'static str },
     /// The name belongs to a rollout with another specification.
     #[error("rollout {name:?} already exists with different content: choose another name")]
     RolloutExists { name: SmolStr },

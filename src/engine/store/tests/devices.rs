@@ -39,6 +39,7 @@ fn mailbox() -> Vec<Command> {
         let command = MailboxCommand {
             subtopic: Some("door".into()),
             key: "lock".into(),
+            payload_digest: 7,
             properties: b"\x03\0\x01x"[..].into(),
             expects_reply: true,
             ..MailboxCommand::new(CommandId(id), Bytes::from_static(b"\0\xff"), NOW, 60)

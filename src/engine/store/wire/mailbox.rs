@@ -50,6 +50,7 @@ pub(super) fn device_command_to_wire(command: &MailboxCommand) -> pb::DeviceComm
         is_call: command.is_call(),
         keeps_long_reply: command.kind == CommandKind::LongReply,
         payload_bytes: command.original_payload_bytes,
+        payload_digest: command.payload_digest,
         reply_bytes: command.original_reply_bytes().unwrap_or(0),
         not_sent: match command.ending.as_deref() {
             Some(CommandEnding::NotSent(cause)) => cause.as_str().to_owned(),
@@ -73,6 +74,7 @@ pub(super) fn device_command_from_wire(command: pb::DeviceCommand) -> Result<Arc
         key: command.key.into(),
         payload: own(&command.payload),
         original_payload_bytes: command.payload_bytes,
+        payload_digest: command.payload_digest,
         properties: command.properties[..].into(),
         expects_reply: command.expects_reply,
         created_at: time(command.created_at),

@@ -23,6 +23,7 @@ use crate::domain::session::{DisplacementCandidate, Persistence, Session, Sessio
 use crate::domain::silent_after::SilentAfter;
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::{SubscriptionStarts, Subscriptions};
+use crate::domain::support_commands::SupportCommands;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
 
@@ -70,6 +71,7 @@ pub(super) fn settings_to_wire(settings: &SpaceSettings) -> Option<pb::SessionSe
         device_queue: whole(settings.device_queue),
         backend_queue: whole(settings.backend_queue),
         mailbox_s: Some(settings.mailbox_s).filter(|seconds| *seconds > 0),
+        support_commands: Some(settings.support_commands.clone()).filter(|it| !it.is_empty()),
         reject_expired_certificates: settings.reject_expired_certificates.then_some(true),
         disconnect_expired_certificates: settings.disconnect_expired_certificates.then_some(true),
         private_monitoring: settings.topics.private_monitoring.then_some(true),
@@ -117,6 +119,10 @@ pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::S
         device_queue: Some(queue_to_wire(patch.device_queue, QueueLimits::DEVICE)),
         backend_queue: Some(queue_to_wire(patch.backend_queue, QueueLimits::BACKEND)),
         mailbox_s: patch.mailbox_s,
+        support_commands: patch
+            .support_commands
+            .as_ref()
+            .map(|it| pb::SupportCommands { filters: it.to_vec() }),
         reject_expired_certificates: patch.reject_expired_certificates,
         disconnect_expired_certificates: patch.disconnect_expired_certificates,
         private_monitoring: patch.private_monitoring,
@@ -130,12 +136,14 @@ pub(super) fn settings_patch_from_wire(
     patch: Option<pb::SessionSettings>,
 ) -> Result<SpaceSettingsPatch, WireError> {
     let patch = patch.unwrap_or_default();
+    let support_commands = patch.support_commands.map(|it| SupportCommands::new(&it.filters)).transpose();
     let silent_after = patch.silent_after.as_deref().map(str::parse::<SilentAfter>).transpose();
     Ok(SpaceSettingsPatch {
         expiry_s: patch.expiry_s,
         device_queue: queue_from_wire(patch.device_queue, QueueLimits::DEVICE),
         backend_queue: queue_from_wire(patch.backend_queue, QueueLimits::BACKEND),
         mailbox_s: patch.mailbox_s,
+        support_commands: support_commands.map_err(|_| WireError::Malformed { field: "support_commands" })?,
         reject_expired_certificates: patch.reject_expired_certificates,
         disconnect_expired_certificates: patch.disconnect_expired_certificates,
         private_monitoring: patch.private_monitoring,

@@ -14,6 +14,7 @@ use crate::domain::topic_settings::TopicSettings;
 pub enum SpaceSetting {
     SessionExpiry,
     Mailbox,
+    SupportCommands,
     RejectExpiredCertificates,
     DisconnectExpiredCertificates,
     PrivateMonitoring,
@@ -34,6 +35,7 @@ impl SpaceSetting {
         match self {
             Self::SessionExpiry => "session_expiry",
             Self::Mailbox => "mailbox",
+            Self::SupportCommands => "support_commands",
             Self::RejectExpiredCertificates => "reject_expired_certificates",
             Self::DisconnectExpiredCertificates => "disconnect_expired_certificates",
             Self::PrivateMonitoring => "private_monitoring",
@@ -72,6 +74,7 @@ impl SpaceSettings {
             device_queue,
             backend_queue,
             mailbox_s,
+            support_commands,
             reject_expired_certificates,
             disconnect_expired_certificates,
             topics,
@@ -84,6 +87,7 @@ impl SpaceSettings {
         vec![
             (SpaceSetting::SessionExpiry, time_text(*expiry_s)),
             (SpaceSetting::Mailbox, time_text(*mailbox_s)),
+            (SpaceSetting::SupportCommands, support_commands.to_string()),
             (SpaceSetting::RejectExpiredCertificates, reject_expired_certificates.to_string()),
             (SpaceSetting::DisconnectExpiredCertificates, disconnect_expired_certificates.to_string()),
             (SpaceSetting::PrivateMonitoring, private_monitoring.to_string()),
@@ -111,6 +115,7 @@ impl SpaceSettings {
             device_queue: limits(self.device_queue),
             backend_queue: limits(self.backend_queue),
             mailbox_s: Some(self.mailbox_s),
+            support_commands: Some(self.support_commands.clone()),
             reject_expired_certificates: Some(self.reject_expired_certificates),
             disconnect_expired_certificates: Some(self.disconnect_expired_certificates),
             private_monitoring: Some(self.topics.private_monitoring),
@@ -139,6 +144,7 @@ impl SpaceSettingsPatch {
         match setting {
             SpaceSetting::SessionExpiry => self.expiry_s = other.expiry_s,
             SpaceSetting::Mailbox => self.mailbox_s = other.mailbox_s,
+            SpaceSetting::SupportCommands => self.support_commands.clone_from(&other.support_commands),
             SpaceSetting::RejectExpiredCertificates => {
                 self.reject_expired_certificates = other.reject_expired_certificates
             }
@@ -201,6 +207,7 @@ mod tests {
             device_queue: limits(None, 1024, 1),
             backend_queue: limits(Some(5), 2048, 2),
             mailbox_s: Some(3600),
+            support_commands: Some("diag/#".parse().unwrap()),
             reject_expired_certificates: Some(true),
             disconnect_expired_certificates: Some(true),
             private_monitoring: Some(true),
@@ -213,6 +220,7 @@ mod tests {
         let expected = [
             "session_expiry: 1m",
             "mailbox: 1h",
+            r#"support_commands: ["diag/#"]"#,
             "reject_expired_certificates: true",
             "disconnect_expired_certificates: true",
             "private_monitoring: true",

@@ -4,6 +4,7 @@
 use crate::domain::queue::QueueLimits;
 use crate::domain::queue::policy::{LimitSetting, QueuePolicy, QueueSettings};
 use crate::domain::silent_after::SilentAfter;
+use crate::domain::support_commands::SupportCommands;
 use crate::domain::topic_settings::TopicSettings;
 
 /// The settings of one registry or broker.
@@ -22,6 +23,8 @@ pub struct SpaceSettings {
     pub reject_expired_certificates: bool,
     /// Registries only: whether a connection closes when its certificate expires. From format 10 on.
     pub disconnect_expired_certificates: bool,
+    /// Registries only. From format 12 on.
+    pub support_commands: SupportCommands,
     /// Registries only. From format 6 on.
     pub topics: TopicSettings,
     /// Registries only. From format 7 on.
@@ -46,6 +49,8 @@ pub struct SpaceSettingsPatch {
     pub backend_queue: QueueLimitsPatch,
     /// Registries only. Pending commands keep their deadlines.
     pub mailbox_s: Option<u32>,
+    /// Registries only. Replaces all filters.
+    pub support_commands: Option<SupportCommands>,
     /// Registries only. Open connections are not closed.
     pub reject_expired_certificates: Option<bool>,
     /// Registries only. Turning it on does not affect open connections.
@@ -108,6 +113,7 @@ impl SpaceSettings {
             device_queue: QueueSettings::AUTO,
             backend_queue: QueueSettings::AUTO,
             mailbox_s: 0,
+            support_commands: SupportCommands::NONE,
             reject_expired_certificates: false,
             disconnect_expired_certificates: false,
             topics: TopicSettings { private_monitoring: false, strict_topics: false },
@@ -147,6 +153,7 @@ impl SpaceSettings {
             device_queue: limits(self.device_queue, &patch.device_queue),
             backend_queue: limits(self.backend_queue, &patch.backend_queue),
             mailbox_s: patch.mailbox_s.unwrap_or(self.mailbox_s),
+            support_commands: patch.support_commands.as_ref().unwrap_or(&self.support_commands).clone(),
             reject_expired_certificates: patch
                 .reject_expired_certificates
                 .unwrap_or(self.reject_expired_certificates),

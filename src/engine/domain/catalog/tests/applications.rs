@@ -285,14 +285,22 @@ fn only_a_pattern_that_spells_out_replies_grants_them() {
                 let pattern = format!("$devices/{device}/{kind}/{tail}");
                 set_rules(&mut fixture, vec![rule("user", &[], &[&pattern])]);
                 let is_named = tail.starts_with("replies");
-                assert_eq!(topics.map(|it| may_read(&fixture, "dora", it)), [is_named, is_named, false], "{pattern}");
+                assert_eq!(
+                    topics.map(|it| may_read(&fixture, "dora", it)),
+                    [is_named, is_named, false],
+                    "{pattern}"
+                );
             }
         }
         for kind in ["#", "+", "command"] {
             let pattern = format!("$lifecycle/{device}/{kind}");
             set_rules(&mut fixture, vec![rule("user", &[], &[&pattern])]);
             assert_eq!(may_read(&fixture, "dora", command), kind == "command", "{pattern}");
-            assert_eq!(may_read(&fixture, "dora", "$lifecycle/pump/connected"), kind != "command", "{pattern}");
+            assert_eq!(
+                may_read(&fixture, "dora", "$lifecycle/pump/connected"),
+                kind != "command",
+                "{pattern}"
+            );
         }
     }
     let patterns = ["$devices/#", "$lifecycle/#", "$devices/+/events/replies/#"];
