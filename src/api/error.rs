@@ -5,6 +5,7 @@ use prost::Message;
 use prost_types::Any;
 use rookery_egress::error::SettingsError;
 use rookery_engine::domain::catalog::{PageError, Rejection, Resource};
+use rookery_engine::domain::rollout::family::RollbackError;
 use rookery_engine::store::{MembershipError, StoreError};
 use rookery_engine::verify::pool::PoolError;
 use rookery_outputs::OutputError;
@@ -178,6 +179,9 @@ fn code_of_rejection(rejection: &Rejection) -> Code {
         | Rejection::RolloutFinished { .. }
         | Rejection::FailuresNotAccepted { .. }
         | Rejection::WaveNotAwaited { .. }
+        | Rejection::WaveNotApproved { .. }
+        | Rejection::RolloutRestored { .. }
+        | Rejection::Rollback(_)
         | Rejection::ProvisioningError(_)
         | Rejection::SessionOver { .. } => Code::FailedPrecondition,
         Rejection::AuthorityDenied { .. } => Code::PermissionDenied,
@@ -212,6 +216,10 @@ impl From<ApiError> for Status {
             ApiError::Invalid(violations) => with_detail(code, message, bad_request(violations)),
             ApiError::Publish(PublishError::NotAllowed { .. }) => topic_not_allowed(message),
             ApiError::Discards(_) => with_detail(code, message, error_info("DISCARDS_MESSAGES")),
+            ApiError::Rejected(Rejection::Rollback(RollbackError::NoPreviousValues(_)))
+            | ApiError::Store(StoreError::Rejected(Rejection::Rollback(RollbackError::NoPreviousValues(
+                _,
+            )))) => with_detail(code, message, error_info("NO_PREVIOUS_VALUES")),
             ApiError::NoCluster(_) => with_detail(code, message, error_info("NO_CLUSTER")),
             _ => Self::new(code, message),
         }

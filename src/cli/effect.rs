@@ -197,7 +197,7 @@ fn rollout(command: &RolloutSubcommand) -> CommandEffect {
     match command {
         C::List(_) | C::Get { .. } | C::Devices { .. } => Reads,
         C::Pause(_) => Changes,
-        C::Start { .. } | C::Resume { .. } | C::Cancel(_) => AsksItself,
+        C::Start { .. } | C::Resume { .. } | C::Cancel(_) | C::Rollback { .. } => AsksItself,
     }
 }
 

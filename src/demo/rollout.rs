@@ -1,5 +1,5 @@
-//! The demo step for firmware updates: the rollout of a broken version stops after its first wave, and the rollout of
-//! a good version reaches every lamp.
+//! The demo step for firmware updates: the rollout of a broken version stops after its first wave and is rolled
+//! back, and the rollout of a good version reaches every lamp.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,12 +104,8 @@ impl FirmwareRollout {
     async fn run(&self, api: &mut Client, registry: &str) -> Result<DynamicMessage, DemoError> {
         say(&format!("  operator     rookery rollout start -f {}", self.file.display()))?;
         let request = json!({ "registry_id": registry, "name": self.name, "spec": self.spec });
-        let mut rollout = api.call(ROLLOUTS, "Start", request).await?;
-        let deadline = now() + WAIT_MAX * WAITS_MAX;
-        while text_of(&rollout, "state") == "running" && now() < deadline {
-            let request = json!({ "registry_id": registry, "name": self.name, "wait_s": WAIT_MAX.as_secs() });
-            rollout = api.call(ROLLOUTS, "Get", request).await?;
-        }
+        let rollout = api.call(ROLLOUTS, "Start", request).await?;
+        let rollout = until_stopped(api, registry, rollout).await?;
         let waves = rollout.get_field_by_name("waves");
         let waves = waves.as_deref().and_then(Value::as_list).unwrap_or_default();
         for (number, wave) in (1..).zip(waves.iter().filter_map(Value::as_message)) {
@@ -120,6 +116,20 @@ impl FirmwareRollout {
         }
         Ok(rollout)
     }
+}
+
+/// Waits until a rollout stops running.
+async fn until_stopped(
+    api: &mut Client,
+    registry: &str,
+    mut rollout: DynamicMessage,
+) -> Result<DynamicMessage, DemoError> {
+    let (name, deadline) = (text_of(&rollout, "name"), now() + WAIT_MAX * WAITS_MAX);
+    while text_of(&rollout, "state") == "running" && now() < deadline {
+        let request = json!({ "registry_id": registry, "name": name, "wait_s": WAIT_MAX.as_secs() });
+        rollout = api.call(ROLLOUTS, "Get", request).await?;
+    }
+    Ok(rollout)
 }
 
 /// The devices of a rollout or wave that have this status.
@@ -143,9 +153,12 @@ pub async fn demonstrate(
     expect("the reason for the pause", &text_of(&rollout, "reason"), "failures")?;
     let spared = count(&rollout, "pending");
     say(&format!("  rollout      paused         {spared} of {LAMPS} lamps never received the update"))?;
-    // Devices take rollouts oldest first, so the paused rollout would block the next one.
-    say(&format!("  operator     rookery rollout cancel {} --registry-name greenhouse", broken.name))?;
-    api.call(ROLLOUTS, "Cancel", json!({ "registry_id": fleet.registry, "name": broken.name })).await?;
+    say(&format!("  operator     rookery rollout rollback {} --registry-name greenhouse", broken.name))?;
+    let request = json!({ "registry_id": fleet.registry, "name": broken.name });
+    let rollback = api.call(ROLLOUTS, "Rollback", request).await?;
+    let restored = count(&until_stopped(&mut api, &fleet.registry, rollback).await?, "succeeded");
+    expect("the lamps that were rolled back", &restored.to_string(), "1")?;
+    say(&format!("  rollback     done           {restored} of {LAMPS} lamps got the previous config back"))?;
 
     say(&format!("\nA good update: firmware {GOOD_FIRMWARE}"))?;
     let good = FirmwareRollout::write(directory, GOOD_FIRMWARE, "0s")?;

@@ -87,7 +87,7 @@ fn printed_lines_work_in_another_terminal() {
     // Regression: the operator's commands did not find their device in the folder `demo`.
     let variables = of("export ")[0].trim_start_matches("export ");
     let commands = of("operator     rookery ");
-    assert_eq!(commands.len(), 5, "a twin, a command, two rollouts and a cancellation");
+    assert_eq!(commands.len(), 5, "a twin, a command, two rollouts and a rollback");
     for command in commands {
         pasted(&format!("env {variables} {}", command.trim_start_matches("operator")));
     }
@@ -128,5 +128,6 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     assert!(text.contains(r#"too-hot raised  {"celsius":36}"#), "{text}");
     assert!(text.contains(r#"too-hot cleared  {"celsius":28}"#), "{text}");
     assert!(text.contains("5 of 6 lamps never received the update"), "{text}");
+    assert!(text.contains("1 of 6 lamps got the previous config back"), "{text}");
     assert!(text.contains("6 of 6 lamps run 2.1"), "{text}");
 }

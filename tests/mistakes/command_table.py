@@ -58,6 +58,7 @@ RESOURCES = {
     "command cancel": "{device} {command}",
     "command send": "{device} -m reset",
     "rollout cancel": "update --registry-id {registry_id}",
+    "rollout rollback": "update --registry-id {registry_id}",
     "rollout start": "-f {rollout_file}",
     "twin set": "{device} {{}} --replace",
     "message publish": "{broker} -t setpoint -m 0 --retain",
@@ -113,7 +114,7 @@ PROMPTING = {"queue remove", "queue purge", "output dead delete"} | {
 FAR_REACHING = (PROMPTING - {"queue remove", "device delete"}) | {
     *("alarm clear", "rollout start", "rollout cancel", "apply", "registry disable", "registry rule remove"),
     *(f"registry authority {verb}" for verb in ("clear-revocations", "lock-out", "remove")),
-    *("registry yds-export delete", "quota set"),
+    *("registry yds-export delete", "quota set", "rollout rollback"),
     *(f"{kind} {verb}" for kind in ("registry", "broker") for verb in ("update", "certificate delete", "password delete")),
 }
 

@@ -3012,6 +3012,20 @@ pub struct Rollout {
     /// Only in the response to `Start`: how many selected devices report through a gateway, and cannot receive the change.
     #[prost(uint64, tag = "22")]
     pub devices_via_gateway: u64,
+    /// The name of the rollback of this rollout; empty if there is none.
+    #[prost(string, tag = "23")]
+    pub rolled_back_by: ::prost::alloc::string::String,
+    /// For a rollback: the rollouts that it undoes, oldest first. Its `spec.config` is `{}` if each device gets its own
+    /// previous values.
+    #[prost(string, repeated, tag = "24")]
+    pub family: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the response to `Rollback`: the 20 most common patches that the devices get.
+    #[prost(message, repeated, tag = "25")]
+    pub restores: ::prost::alloc::vec::Vec<RolloutRestore>,
+    /// Only in the response to `Rollback`: the linked rollouts that it neither cancels nor undoes, because they make
+    /// another change, started after the rollback, or were discarded.
+    #[prost(string, repeated, tag = "26")]
+    pub uncovered: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";
@@ -3021,6 +3035,26 @@ impl ::prost::Name for Rollout {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.Rollout".into()
+    }
+}
+/// A patch that a rollback stores.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RolloutRestore {
+    /// A JSON merge patch, in which `null` removes a key: a string in gRPC, and an object in REST.
+    #[prost(string, tag = "1")]
+    pub config: ::prost::alloc::string::String,
+    /// The number of devices that get this patch.
+    #[prost(uint64, tag = "2")]
+    pub devices: u64,
+}
+impl ::prost::Name for RolloutRestore {
+    const NAME: &'static str = "RolloutRestore";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RolloutRestore".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RolloutRestore".into()
     }
 }
 /// A newer change, and the devices for which it has overridden a rollout.
@@ -3286,11 +3320,13 @@ pub struct ResumeRolloutRequest {
     /// Accepts the failures so far. `failures_max` then applies to later failures only.
     #[prost(bool, tag = "3")]
     pub accept_failures: bool,
-    /// Approves only this wave, so that a repeated call cannot approve the next one. Changes nothing if the wave is already
-    /// open, and fails with FAILED_PRECONDITION if the rollout does not wait for it. Cannot be combined with
-    /// `accept_failures`.
+    /// Approves this wave. Changes nothing if the wave is already open, and fails with FAILED_PRECONDITION if the rollout
+    /// does not wait for it. Cannot be combined with `accept_failures` or `restored`.
     #[prost(uint32, tag = "360")]
     pub wave: u32,
+    /// Continues a rollout that was paused because the cluster was restored from a backup.
+    #[prost(bool, tag = "361")]
+    pub restored: bool,
 }
 impl ::prost::Name for ResumeRolloutRequest {
     const NAME: &'static str = "ResumeRolloutRequest";
@@ -3300,6 +3336,30 @@ impl ::prost::Name for ResumeRolloutRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "type.googleapis.com/rookery.devices.v1.ResumeRolloutRequest".into()
+    }
+}
+/// Names the rollout, or one of its retries or continuations.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RollbackRolloutRequest {
+    #[prost(string, tag = "1")]
+    pub registry_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// A JSON merge patch to send instead of each device's previous values: a string in gRPC, and an object in REST.
+    #[prost(string, optional, tag = "3")]
+    pub config: ::core::option::Option<::prost::alloc::string::String>,
+    /// Reports what the rollback would do, but changes nothing.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+impl ::prost::Name for RollbackRolloutRequest {
+    const NAME: &'static str = "RollbackRolloutRequest";
+    const PACKAGE: &'static str = "rookery.devices.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.devices.v1.RollbackRolloutRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.devices.v1.RollbackRolloutRequest".into()
     }
 }
 /// Names the rollout.
@@ -3535,8 +3595,8 @@ pub mod rollout_service_client {
                 .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Pause"));
             self.inner.unary(req, path, codec).await
         }
-        /// Continues a paused rollout, or approves its next wave. While the failures exceed `failures_max`, the call fails
-        /// with FAILED_PRECONDITION unless `accept_failures` is set.
+        /// Continues a paused rollout. Fails with FAILED_PRECONDITION if the pause has the reason `approval`, `failures` or
+        /// `restored`, unless the request has `wave`, `accept_failures` or `restored`, respectively.
         pub async fn resume(
             &mut self,
             request: impl tonic::IntoRequest<super::ResumeRolloutRequest>,
@@ -3578,6 +3638,33 @@ pub mod rollout_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("rookery.devices.v1.RolloutService", "Cancel"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels a rollout together with its retries and continuations, and gives each device that they have changed its own
+        /// previous values. Returns the bulk change that does so, after waiting up to 10 s for `applying` to end. Repeating
+        /// the call returns the same change. If previous values are missing and `config` is not set, the call changes nothing,
+        /// and fails with FAILED_PRECONDITION and the reason `NO_PREVIOUS_VALUES`.
+        pub async fn rollback(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RollbackRolloutRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rollout>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.devices.v1.RolloutService/Rollback",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.devices.v1.RolloutService", "Rollback"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -3639,6 +3726,13 @@ pub mod rollout_service_server {
     > {
         crate::server::UnaryCodec::new()
     }
+    #[inline(never)]
+    fn rollback_codec() -> crate::server::UnaryCodec<
+        super::RollbackRolloutRequest,
+        super::Rollout,
+    > {
+        crate::server::UnaryCodec::new()
+    }
     /// Starts, follows and controls rollouts. Reads require the READER role, and changes require EDITOR.
     pub trait RolloutService: Send + Sync + 'static {
         /// Starts a rollout. Repeating the call with the same name and specification returns the existing rollout, and a
@@ -3673,8 +3767,8 @@ pub mod rollout_service_server {
             &self,
             request: Request<super::PauseRolloutRequest>,
         ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
-        /// Continues a paused rollout, or approves its next wave. While the failures exceed `failures_max`, the call fails
-        /// with FAILED_PRECONDITION unless `accept_failures` is set.
+        /// Continues a paused rollout. Fails with FAILED_PRECONDITION if the pause has the reason `approval`, `failures` or
+        /// `restored`, unless the request has `wave`, `accept_failures` or `restored`, respectively.
         fn resume(
             &self,
             request: Request<super::ResumeRolloutRequest>,
@@ -3683,6 +3777,14 @@ pub mod rollout_service_server {
         fn cancel(
             &self,
             request: Request<super::CancelRolloutRequest>,
+        ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
+        /// Cancels a rollout together with its retries and continuations, and gives each device that they have changed its own
+        /// previous values. Returns the bulk change that does so, after waiting up to 10 s for `applying` to end. Repeating
+        /// the call returns the same change. If previous values are missing and `config` is not set, the call changes nothing,
+        /// and fails with FAILED_PRECONDITION and the reason `NO_PREVIOUS_VALUES`.
+        fn rollback(
+            &self,
+            request: Request<super::RollbackRolloutRequest>,
         ) -> impl Future<Output = Result<Response<super::Rollout>, Status>> + Send;
     }
     pub struct RolloutServiceServer<T> {
@@ -3772,6 +3874,12 @@ pub mod rollout_service_server {
                     call.unary(
                         cancel_codec(),
                         |it, request| async move { it.cancel(request).await },
+                    )
+                }
+                "/rookery.devices.v1.RolloutService/Rollback" => {
+                    call.unary(
+                        rollback_codec(),
+                        |it, request| async move { it.rollback(request).await },
                     )
                 }
                 _ => unknown_method(),

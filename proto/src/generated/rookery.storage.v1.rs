@@ -3094,7 +3094,7 @@ pub struct Rollout {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "4")]
     pub spec: ::core::option::Option<RolloutSpec>,
-    /// The rollouts that the expressions read.
+    /// The rollouts that the expressions read, or the family of a rollback.
     #[prost(string, repeated, tag = "5")]
     pub references: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(fixed64, tag = "6")]
@@ -3139,6 +3139,14 @@ pub struct Rollout {
     /// The places in waves that removed devices keep. From format 8 on.
     #[prost(uint64, tag = "234")]
     pub kept_places: u64,
+    /// This field and the following ones exist from format 12 on.
+    #[prost(bool, tag = "235")]
+    pub is_rollback: bool,
+    #[prost(string, optional, tag = "236")]
+    pub rolled_back_by: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent if the previous values of some device are unknown.
+    #[prost(message, optional, tag = "237")]
+    pub previous_values: ::core::option::Option<rollout::InversePatches>,
 }
 /// Nested message and enum types in `Rollout`.
 pub mod rollout {
@@ -3200,6 +3208,22 @@ pub mod rollout {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.storage.v1.Rollout.Override".into()
+        }
+    }
+    /// The distinct previous values of all changed devices. A record refers to one by its position, from 1.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct InversePatches {
+        #[prost(bytes = "bytes", repeated, tag = "1")]
+        pub patches: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    }
+    impl ::prost::Name for InversePatches {
+        const NAME: &'static str = "InversePatches";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.Rollout.InversePatches".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.Rollout.InversePatches".into()
         }
     }
 }
@@ -3358,6 +3382,7 @@ pub mod rollout_records {
         pub at: u64,
         #[prost(uint64, tag = "5")]
         pub start_index: u64,
+        /// For a patch, a position in the rollout's `previous_values`, or 0.
         #[prost(fixed64, tag = "6")]
         pub command_id: u64,
         /// From format 6 on.
@@ -3397,7 +3422,7 @@ pub struct RolloutChange {
     pub name: ::prost::alloc::string::String,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
-    #[prost(oneof = "rollout_change::Action", tags = "4, 5, 6, 7, 8, 360")]
+    #[prost(oneof = "rollout_change::Action", tags = "4, 5, 6, 7, 8, 360, 361")]
     pub action: ::core::option::Option<rollout_change::Action>,
 }
 /// Nested message and enum types in `RolloutChange`.
@@ -3420,6 +3445,26 @@ pub mod rollout_change {
             "type.googleapis.com/rookery.storage.v1.RolloutChange.Steps".into()
         }
     }
+    /// Cancels the rollout's family, and adds the bulk change with this ID, which undoes it.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Rollback {
+        #[prost(fixed64, tag = "1")]
+        pub id: u64,
+        #[prost(string, optional, tag = "2")]
+        pub config: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "3")]
+        pub devices: u64,
+    }
+    impl ::prost::Name for Rollback {
+        const NAME: &'static str = "Rollback";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.RolloutChange.Rollback".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.RolloutChange.Rollback".into()
+        }
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Action {
         #[prost(message, tag = "4")]
@@ -3436,6 +3481,9 @@ pub mod rollout_change {
         /// The approved wave, from 0.
         #[prost(uint32, tag = "360")]
         Approve(u32),
+        /// From format 12 on.
+        #[prost(message, tag = "361")]
+        Rollback(Rollback),
     }
 }
 impl ::prost::Name for RolloutChange {
@@ -3469,6 +3517,9 @@ pub mod rollout_step {
         pub config: ::core::option::Option<::prost::bytes::Bytes>,
         #[prost(uint64, tag = "2")]
         pub version: u64,
+        /// The patch that undoes the change. From format 12 on.
+        #[prost(bytes = "bytes", optional, tag = "3")]
+        pub previous: ::core::option::Option<::prost::bytes::Bytes>,
     }
     impl ::prost::Name for Config {
         const NAME: &'static str = "Config";

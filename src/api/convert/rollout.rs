@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::rollout::overrides::OverridingChange;
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::{RolloutRecord, StatusCounts};
 use rookery_engine::domain::rollout::spec::{
-    CommandTemplate, RolloutPayload, RolloutSpec, RolloutSpecError, duration_text, parse_duration,
-    parse_failures_max, parse_waves,
+    CommandTemplate, FILE_BYTES_MAX, RolloutPayload, RolloutSpec, RolloutSpecError, duration_text,
+    parse_duration, parse_failures_max, parse_waves,
 };
 use rookery_engine::domain::twin::TwinDocument;
 use rookery_proto::rookery::devices::v1 as pb;
@@ -65,19 +66,33 @@ fn payload_from_pb(spec: &pb::RolloutSpec) -> Result<RolloutPayload, FieldViolat
         (Some(config), None) => {
             check_length("spec.part", &spec.part, SUBTOPIC_CHARACTERS_MAX)?;
             subtopic("spec.part", &spec.part)?;
-            match TwinDocument::parse(config.as_bytes()) {
-                Ok(patch) if patch.is_empty() => Err(FieldViolation::new("spec.config", "must not be empty")),
-                Ok(patch) => {
-                    Ok(RolloutPayload::Patch { part: spec.part.as_str().into(), patch: patch.to_string() })
-                }
-                Err(error) => Err(FieldViolation::new("spec.config", error)),
-            }
+            Ok(RolloutPayload::Patch {
+                part: spec.part.as_str().into(),
+                patch: patch_from_pb("spec.config", config)?,
+            })
         }
         (None, Some(_)) if !spec.part.is_empty() => {
             Err(FieldViolation::new("spec.part", "needs config; a command has a subtopic instead"))
         }
         (None, Some(command)) => command_from_pb(command).map(RolloutPayload::Command),
     }
+}
+
+/// Normalizes a merge patch.
+///
+/// # Errors
+/// If it is not a JSON object, is empty, or is too large.
+pub fn patch_from_pb(field: &str, config: &str) -> Result<String, FieldViolation> {
+    let patch = TwinDocument::parse(config.as_bytes()).map_err(|error| FieldViolation::new(field, error))?;
+    if patch.is_empty() {
+        return Err(FieldViolation::new(field, "must not be empty"));
+    }
+    let text = patch.to_string();
+    if text.len() > FILE_BYTES_MAX {
+        let rule = format!("must have at most {FILE_BYTES_MAX} bytes (got {})", text.len());
+        return Err(FieldViolation::new(field, rule));
+    }
+    Ok(text)
 }
 
 fn command_from_pb(command: &pb::RolloutCommand) -> Result<CommandTemplate, FieldViolation> {
@@ -153,12 +168,6 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         needs_approval: wave.needs_approval,
         counts: Some(counts_to_pb(0, rollout.records.of_wave(index))),
     });
-    let overridden_by = rollout
-        .overrides
-        .all()
-        .iter()
-        .filter(|it| it.devices > 0)
-        .map(|it| pb::RolloutOverride { name: it.name.to_string(), devices: it.devices, partly: it.partly });
     pb::Rollout {
         name: rollout.name.to_string(),
         state: rollout.state.as_str().to_owned(),
@@ -179,10 +188,22 @@ pub fn rollout(rollout: &Rollout) -> pb::Rollout {
         applying: is_busy(rollout),
         overrides: Vec::new(),
         archived: rollout.records.is_archived(),
-        overridden_by: overridden_by.collect(),
+        overridden_by: overrides(rollout.overrides.all()),
         overtakes: Vec::new(),
         devices_via_gateway: 0,
+        rolled_back_by: rollout.rolled_back_by.as_deref().unwrap_or_default().to_owned(),
+        family: rollout.references.iter().filter(|_| rollout.is_rollback).map(ToString::to_string).collect(),
+        restores: Vec::new(),
+        uncovered: Vec::new(),
     }
+}
+
+/// The changes that have overridden a rollout for at least one device.
+pub fn overrides(changes: &[OverridingChange]) -> Vec<pb::RolloutOverride> {
+    let counted = changes.iter().filter(|it| it.devices > 0);
+    counted
+        .map(|it| pb::RolloutOverride { name: it.name.to_string(), devices: it.devices, partly: it.partly })
+        .collect()
 }
 
 /// Whether the leader is still working through the devices of a bulk change.

@@ -7,10 +7,12 @@ use rookery_engine::clock;
 use rookery_engine::domain::catalog::{Catalog, Rejection};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange};
+use rookery_engine::domain::rollout::change::{RollbackRequest, RolloutAction, RolloutChange};
+use rookery_engine::domain::rollout::family::{RollbackPlan, RolloutLinks};
 use rookery_engine::domain::rollout::progress::{Rollout, RolloutState};
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::check_name;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::RolloutService};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -24,6 +26,7 @@ use crate::api::validate::FieldViolation;
 use crate::api::waiting::WaitKind;
 use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::RolloutPlan;
+use crate::fleet::rollouts::rollback::RollbackSummary;
 
 /// Maximum long-poll time. Shorter than the idle timeout of load balancers.
 const WAIT_MAX_S: u32 = 25;
@@ -71,6 +74,37 @@ fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Resul
     Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan))))
 }
 
+/// A rollback that has been checked against a view.
+struct PreparedRollback {
+    /// The existing rollback, or the one that the request would create.
+    rollback: Arc<Rollout>,
+    summary: RollbackSummary,
+    /// `None` if the rollback exists.
+    request: Option<RollbackRequest>,
+}
+
+/// Validates a rollback and counts its devices. The thread needs the stack for expressions.
+fn prepare_rollback(
+    view: &Catalog,
+    given: &pb::RollbackRolloutRequest,
+) -> Result<PreparedRollback, ApiError> {
+    let config = given.config.as_deref().map(|it| convert::patch_from_pb("config", it)).transpose()?;
+    let (request, now) = (RollbackRequest { id: rand::random(), config, devices: 0 }, clock::now());
+    let target = view.require_rollout(&RegistryId::new(&given.registry_id), &given.name)?;
+    let plan = RolloutLinks::new(view.rollouts_of(&target.registry)).plan_rollback(target, &request, now);
+    Ok(match plan.map_err(Rejection::from)? {
+        RollbackPlan::Existing(rollback) => {
+            PreparedRollback { summary: RollbackSummary::of(view, &rollback, now), rollback, request: None }
+        }
+        RollbackPlan::New(mut new) => {
+            let summary = RollbackSummary::of(view, &new, now);
+            (new.initial_matches, new.pending.devices) = (summary.pending, summary.pending);
+            let request = Some(RollbackRequest { devices: summary.pending, ..request });
+            PreparedRollback { rollback: new.into(), summary, request }
+        }
+    })
+}
+
 fn list_devices(
     catalog: &Catalog,
     request: &pb::ListRolloutDevicesRequest,
@@ -111,15 +145,38 @@ impl RolloutApi {
         name: &str,
         action: RolloutAction,
     ) -> Result<Response<pb::Rollout>, Status> {
+        let changed = self.apply(call, registry, name, action).await?;
+        Ok(Response::new(convert::rollout(&changed)))
+    }
+
+    async fn apply(
+        &self,
+        call: &Call,
+        registry: &str,
+        name: &str,
+        action: RolloutAction,
+    ) -> Result<Arc<Rollout>, ApiError> {
         let change = RolloutChange {
             registry: RegistryId::new(registry),
             name: name.into(),
             at: clock::now(),
             action,
         };
-        let changed = self.backend.catalog_for(call).change_rollout(change).await.map_err(ApiError::from)?;
-        let applied = self.until_applied(changed).await;
-        Ok(Response::new(convert::rollout(&applied)))
+        let changed = self.backend.catalog_for(call).change_rollout(change).await?;
+        Ok(self.until_applied(changed).await)
+    }
+
+    /// Rejects a request to resume that would end a pause which it does not name. The catalog checks approvals again,
+    /// but only from format 12 on.
+    async fn check_resume(&self, request: &pb::ResumeRolloutRequest) -> Result<(), ApiError> {
+        self.backend.catalog.catch_up(None).await?;
+        let registry = RegistryId::new(&request.registry_id);
+        let rollout =
+            self.backend.catalog.read(|it| it.require_rollout(&registry, &request.name).cloned())?;
+        if rollout.state == RolloutState::PausedByRestore && !request.restored {
+            return Err(Rejection::RolloutRestored { name: rollout.name.clone() }.into());
+        }
+        Ok(rollout.check_no_approval_needed()?)
     }
 
     /// Approves the wave that the request names, and no other.
@@ -129,8 +186,8 @@ impl RolloutApi {
         request: &pb::ResumeRolloutRequest,
     ) -> Result<Response<pb::Rollout>, Status> {
         let invalid = |rule: String| ApiError::from(FieldViolation::new("wave", rule));
-        if request.accept_failures {
-            return Err(invalid("cannot be combined with accept_failures".to_owned()).into());
+        if request.accept_failures || request.restored {
+            return Err(invalid("cannot be combined with accept_failures or restored".to_owned()).into());
         }
         let wave = u8::try_from(request.wave - 1)
             .map_err(|_| invalid(format!("must be a wave of the rollout (got {})", request.wave)))?;
@@ -243,6 +300,7 @@ impl RolloutService for RolloutApi {
         if request.wave > 0 {
             return self.approve(&call, &request).await;
         }
+        self.check_resume(&request).await?;
         let action = RolloutAction::Resume { accept_failures: request.accept_failures };
         self.change(&call, &request.registry_id, &request.name, action).await
     }
@@ -253,5 +311,43 @@ impl RolloutService for RolloutApi {
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, request) = accept(request)?;
         self.change(&call, &request.registry_id, &request.name, RolloutAction::Cancel).await
+    }
+
+    async fn rollback(
+        &self,
+        request: Request<pb::RollbackRolloutRequest>,
+    ) -> Result<Response<pb::Rollout>, Status> {
+        let (call, given) = accept(request)?;
+        let (catalog, name, is_dry_run) = (&self.backend.catalog, given.name.clone(), given.dry_run);
+        catalog.until_supported(Feature::ROLLBACKS).await.map_err(ApiError::from)?;
+        catalog.catch_up(None).await.map_err(ApiError::from)?;
+        let view = catalog.view();
+        let PreparedRollback { rollback, summary, request } =
+            on_own_thread(&self.scans, move || Ok(prepare_rollback(&view, &given)?)).await?;
+        let is_preview = is_dry_run && request.is_some();
+        let rollback = match request {
+            _ if is_dry_run => rollback,
+            Some(request) => {
+                self.apply(&call, rollback.registry.as_str(), &name, RolloutAction::Rollback(request)).await?
+            }
+            None => self.until_applied(rollback).await,
+        };
+        let view = catalog.view();
+        let uncovered = RolloutLinks::new(view.rollouts_of(&rollback.registry)).uncovered_by(&rollback);
+        let restores =
+            summary.restores.into_iter().map(|(config, devices)| pb::RolloutRestore { config, devices });
+        let mut answer = pb::Rollout {
+            restores: restores.collect(),
+            uncovered: uncovered.iter().map(ToString::to_string).collect(),
+            ..convert::rollout(&rollback)
+        };
+        if is_preview {
+            (answer.applying, answer.overridden_by) = (false, convert::overrides(&summary.overrides));
+        }
+        let mut response = Response::new(answer);
+        if is_dry_run {
+            response.extensions_mut().insert(DryRunResponse);
+        }
+        Ok(response)
     }
 }

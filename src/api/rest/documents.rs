@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use rookery_engine::domain::json_text;
 
-const DOCUMENTS: [&str; 7] = [
+const DOCUMENTS: [&str; 9] = [
     "rookery.devices.v1.Alarm.fields",
+    "rookery.devices.v1.RollbackRolloutRequest.config",
+    "rookery.devices.v1.RolloutRestore.config",
     "rookery.devices.v1.RolloutSpec.config",
     "rookery.devices.v1.Twin.config",
     "rookery.devices.v1.Twin.state",

@@ -56,19 +56,37 @@ pub enum RolloutSubcommand {
     },
     /// Stop starting devices. Devices that have already started are still evaluated. A bulk command stays unsent
     Pause(NamedRollout),
-    /// Continue a paused rollout, or approve its next wave
+    /// Continue a paused rollout, or approve its next wave with --wave
     Resume {
         #[command(flatten)]
         rollout: NamedRollout,
         /// Continue even though too many devices have failed, and count failures from zero again
         #[arg(long)]
         accept_failures: bool,
-        /// Approve only this wave, so that repeating the command cannot approve the next one
-        #[arg(long, conflicts_with = "accept_failures", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Continue a rollout that was paused because the cluster was restored from a backup
+        #[arg(long)]
+        restored: bool,
+        /// Approve this wave. Repeating the command does not approve the next one
+        #[arg(long, conflicts_with_all = ["accept_failures", "restored"], value_parser = clap::value_parser!(u32).range(1..))]
         wave: Option<u32>,
     },
     /// End a rollout and cancel its pending commands. Stored configs remain
     Cancel(NamedRollout),
+    /// Cancel a rollout with its retries and continuations, and give each changed device its previous values
+    #[command(
+        after_help = "A device is skipped if a later change has replaced any of the rollout's values. The \
+        command fails if such a device keeps the other values."
+    )]
+    Rollback {
+        #[command(flatten)]
+        rollout: NamedRollout,
+        /// A JSON merge patch to send to all changed devices, instead of their previous values
+        #[arg(long, value_name = "JSON", value_parser = NonEmptyStringValueParser::new())]
+        config: Option<String>,
+        /// Show the affected rollouts and the values to restore, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 /// Identifies an existing rollout.

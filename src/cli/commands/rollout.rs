@@ -7,13 +7,15 @@ use prost_reflect::DynamicMessage;
 use rookery_engine::clock;
 use rookery_engine::domain::plain_text::abridged;
 use rookery_engine::input::document::TextEncoding;
+use rookery_engine::store::Feature;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
 use super::CommandContext;
 use super::listing::Listing;
 use super::rollout_texts::{
-    awaited_wave, change_text, check_bulk_change, progress, unsuccessful_end, warn_about_start, wave_text,
+    change_text, check_bulk_change, missing_approval, progress, unsuccessful_end, warn_about_rollback,
+    warn_about_start, wave_text,
 };
 use crate::arguments::Format;
 use crate::arguments::rollout::{NamedRollout, RolloutSubcommand};
@@ -31,6 +33,8 @@ const PROGRESS_S: u64 = 2;
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a bulk change that reaches no further device.
 const STALL_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for a rollback to finish, once it has reached its devices.
+const ROLLBACK_FINISH_S: u32 = 30;
 /// The characters of a patch or command that the list shows.
 const CHANGE_CHARACTERS_MAX: usize = 60;
 
@@ -71,8 +75,11 @@ impl CommandContext {
             }
             RolloutSubcommand::Get { rollout, wait_s } => (rollout, "Get", json!({}), *wait_s),
             RolloutSubcommand::Pause(rollout) => (rollout, "Pause", json!({}), None),
-            RolloutSubcommand::Resume { rollout, accept_failures, wave } => {
-                return self.resume_rollout(rollout, *accept_failures, *wave).await;
+            RolloutSubcommand::Resume { rollout, accept_failures, restored, wave } => {
+                return self.resume_rollout(rollout, *accept_failures, *restored, *wave).await;
+            }
+            RolloutSubcommand::Rollback { rollout, config, dry_run } => {
+                return self.roll_back(rollout, config.as_deref(), *dry_run).await;
             }
             RolloutSubcommand::Cancel(rollout) => (rollout, "Cancel", json!({}), None),
         };
@@ -90,25 +97,66 @@ impl CommandContext {
         self.report_rollout(answer, wait_s).await
     }
 
-    /// An approval always names its wave, so that a retry of the request cannot approve the next one.
     async fn resume_rollout(
         &mut self,
         named: &NamedRollout,
         accept_failures: bool,
+        restored: bool,
         wave: Option<u32>,
     ) -> Result<(), CliError> {
         let registry_id = REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?;
         let mut request = json!({ "registry_id": registry_id, "name": named.name });
         let rollout: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Get", request.clone()).await?)?;
-        let wave = wave.or(awaited_wave(&rollout).filter(|_| !accept_failures));
+        // A node of the previous release would approve the wave.
+        if let Some(text) = missing_approval(&rollout).filter(|_| wave.is_none()) {
+            return Err(CliError::NotDone(text));
+        }
         if self.needs_approval() {
             let action = wave.map_or("resume".to_owned(), |wave| format!("approve wave {wave} of"));
             self.approve_rollout(&format!("{action} rollout {:?}", rollout.name), &rollout).await?;
         }
         request["accept_failures"] = json!(accept_failures);
+        request["restored"] = json!(restored);
         request["wave"] = json!(wave.unwrap_or(0));
         let answer = self.client.call(ROLLOUTS, "Resume", request).await?;
         self.report_rollout(answer, None).await
+    }
+
+    /// Returns when the configs are stored, and fails if a device keeps any of the rollout's values.
+    async fn roll_back(
+        &mut self,
+        named: &NamedRollout,
+        config: Option<&str>,
+        is_dry_run: bool,
+    ) -> Result<(), CliError> {
+        self.client.require_feature(Feature::ROLLBACKS).await?;
+        let registry_id = REGISTRY.id_of(&mut self.client, &named.registry.reference()).await?;
+        let request = |is_dry_run: bool| json!({ "registry_id": registry_id, "name": named.name, "config": config, "dry_run": is_dry_run });
+        if !is_dry_run && self.needs_approval() {
+            let plan: pb::Rollout = typed(&self.client.call(ROLLOUTS, "Rollback", request(true)).await?)?;
+            self.approve_rollout(&format!("roll back {}", plan.family.join(", ")), &plan).await?;
+        }
+        let first = self.client.call(ROLLOUTS, "Rollback", request(is_dry_run)).await?;
+        warn_about_rollback(&typed(&first)?);
+        if is_dry_run {
+            self.print_rollout(&first)?;
+            remark("dry run: nothing was changed");
+            return Ok(());
+        }
+        let mut answer = first.clone();
+        let mut waited = self.wait_while_applying(&mut answer).await;
+        if waited.is_ok() {
+            waited = self.wait_while_running(&mut answer, ROLLBACK_FINISH_S, |_| ()).await;
+        }
+        // Only the response to `Rollback` has these fields.
+        for name in ["restores", "uncovered"] {
+            if let Some(value) = first.get_field_by_name(name) {
+                answer.set_field_by_name(name, value.into_owned());
+            }
+        }
+        self.print_rollout(&answer)?;
+        waited?;
+        unsuccessful_end(&typed(&answer)?).map_or(Ok(()), |text| Err(CliError::NotDone(text)))
     }
 
     async fn start_rollout(
@@ -235,17 +283,22 @@ impl CommandContext {
         wait_s: Option<u32>,
     ) -> Result<(), CliError> {
         let Some(wait_s) = wait_s else { return self.print_rollout(&answer) };
-        let waited = self.wait_while_running(&mut answer, wait_s).await;
+        // Scripts that ask for JSON may treat any output on standard error as a failure.
+        let show: fn(&str) = if self.format == Format::Text { note } else { remark };
+        let waited = self.wait_while_running(&mut answer, wait_s, show).await;
         // Print even if waiting failed: the rollout continues, and the user needs its name.
         self.print_rollout(&answer)?;
         waited?;
         unsuccessful_end(&typed(&answer)?).map_or(Ok(()), |text| Err(CliError::NotDone(text)))
     }
 
-    async fn wait_while_running(&mut self, answer: &mut DynamicMessage, wait_s: u32) -> Result<(), CliError> {
+    async fn wait_while_running(
+        &mut self,
+        answer: &mut DynamicMessage,
+        wait_s: u32,
+        show: fn(&str),
+    ) -> Result<(), CliError> {
         let (begun, mut shown) = (clock::monotonic(), String::new());
-        // Scripts that ask for JSON may treat any output on standard error as a failure.
-        let show: fn(&str) = if self.format == Format::Text { note } else { remark };
         loop {
             let rollout: pb::Rollout = typed(answer)?;
             let left_s = u64::from(wait_s).saturating_sub(begun.elapsed().as_secs());
@@ -273,24 +326,34 @@ impl CommandContext {
     }
 }
 
-/// All fields, with the patch as an object instead of a string.
+/// All fields, with patches as objects instead of strings.
 fn with_document(answer: &DynamicMessage, spelling: Spelling) -> Result<Value, CliError> {
     let mut rollout = Value::facts_with_nulls(answer, spelling)?;
     if let Some(mut spec) = rollout.get("spec").cloned() {
         spec.replace("config", document::parse(spec.text("config"))?);
         rollout.replace("spec", spec);
     }
+    if let Some(Value::List(mut restores)) = rollout.get("restores").cloned() {
+        for restore in &mut restores {
+            restore.replace("config", document::parse(restore.text("config"))?);
+        }
+        rollout.replace("restores", Value::List(restores));
+    }
     Ok(rollout)
 }
 
 /// The text output: the progress without the specification, and without empty fields.
 fn summary(answer: &DynamicMessage) -> Result<Value, CliError> {
-    const SHOWN: [&str; 13] = [
+    const SHOWN: [&str; 17] = [
         "name",
         "state",
         "reason",
         "wave",
         "counts",
+        "rolled_back_by",
+        "family",
+        "restores",
+        "uncovered",
         "overridden_by",
         "waiting_for",
         "errors",

@@ -9,6 +9,9 @@ use crate::output::{counted, note};
 pub(super) fn change_text(rollout: &pb::Rollout) -> String {
     let Some(spec) = &rollout.spec else { return String::new() };
     let (kind, subtopic, content) = match &spec.command {
+        None if spec.config.as_deref() == Some("{}") => {
+            ("config", &spec.part, "(previous values)".to_owned())
+        }
         None => ("config", &spec.part, spec.config.clone().unwrap_or_default()),
         Some(it) if it.binary_payload.is_empty() => ("commands", &it.subtopic, it.payload.clone()),
         Some(it) => ("commands", &it.subtopic, format!("({} bytes)", it.binary_payload.len())),
@@ -61,6 +64,15 @@ pub(super) fn warn_about_start(rollout: &pb::Rollout) {
     warn_about_overtaken(rollout.overtakes.iter().filter(|it| !rollout.waiting_for.contains(it)));
 }
 
+/// Prints the warnings about a rollback that was just started, or would be.
+pub(super) fn warn_about_rollback(rollback: &pb::Rollout) {
+    for name in &rollback.uncovered {
+        note(&format!(
+            "warning: the linked rollout {name} is not part of this rollback, so it is neither canceled nor undone"
+        ));
+    }
+}
+
 /// Names the rollouts whose older command can follow a command that was just sent.
 pub(super) fn warn_about_overtaken<'a>(rollouts: impl Iterator<Item = &'a String>) {
     for older in rollouts {
@@ -71,15 +83,17 @@ pub(super) fn warn_about_overtaken<'a>(rollouts: impl Iterator<Item = &'a String
     }
 }
 
-/// Describes the devices that lack a part of the patch, if there are any.
+/// Describes the devices that lack a part of the patch, or that a rollback has left with a part of the bad one.
 fn partial_overrides(rollout: &pb::Rollout) -> Option<String> {
     let partial = rollout.overridden_by.iter().filter(|it| it.partly > 0);
     let devices: u64 = partial.clone().map(|it| it.partly).sum();
     let names: Vec<_> =
         partial.map(|it| if it.name.is_empty() { "other changes" } else { &it.name }).collect();
+    let outcome =
+        if rollout.family.is_empty() { "did not get its patch" } else { "kept some of the bad values" };
     (devices > 0).then(|| {
         format!(
-            "{} did not get its patch, because {} changed some of the same keys: {} --status skipped",
+            "{} {outcome}, because {} changed some of the same keys: {} --status skipped",
             counted(devices, "device"),
             names.join(", "),
             command_line(rollout, "devices")
@@ -127,9 +141,25 @@ fn failures(rollout: &pb::Rollout) -> String {
     format!("{failed} failed: {} --status failed", command_line(rollout, "devices"))
 }
 
-/// The wave that waits for approval, if any.
-pub(super) fn awaited_wave(rollout: &pb::Rollout) -> Option<u32> {
-    (rollout.reason == "approval").then_some(rollout.wave + 1)
+/// The command that ends a rollout's pause.
+fn resume_line(rollout: &pb::Rollout) -> String {
+    let command = command_line(rollout, "resume");
+    match rollout.reason.as_str() {
+        "approval" => format!("{command} --wave {}", rollout.wave + 1),
+        "restored" => format!("{command} --restored"),
+        _ => command,
+    }
+}
+
+/// Why resuming without `--wave` fails, if the rollout waits for approval.
+pub(super) fn missing_approval(rollout: &pb::Rollout) -> Option<String> {
+    let (name, wave) = (&rollout.name, rollout.wave + 1);
+    (rollout.reason == "approval").then(|| {
+        format!(
+            "rollout {name} waits for the approval of wave {wave}; to approve it: {}",
+            resume_line(rollout)
+        )
+    })
 }
 
 pub(super) fn wave_text(rollout: &pb::Rollout) -> String {
@@ -163,8 +193,7 @@ pub(super) fn unsuccessful_end(rollout: &pb::Rollout) -> Option<String> {
         ("running", _) => format!("rollout {name} is still running: {}", command("get")),
         ("paused", "failures") => format!("rollout {name} is paused because {failures}"),
         ("paused", reason) => {
-            let wave = awaited_wave(rollout).map(|wave| format!(" --wave {wave}")).unwrap_or_default();
-            format!("rollout {name} is paused ({reason}); to continue: {}{wave}", command("resume"))
+            format!("rollout {name} is paused ({reason}); to continue: {}", resume_line(rollout))
         }
         (state, _) => format!("rollout {name} finished with state {state}"),
     })

@@ -55,6 +55,8 @@ impl Feature {
     pub const SUPPORT_COMMANDS: Self = Self::since(FORMAT_12, "registries with `support_commands`");
     /// A call needs an idempotency key, and a command with a key stores the digest of its payload.
     pub const SAFE_CALLS: Self = Self::since(FORMAT_12, "calls that require an idempotency key");
+    /// One command cancels a rollout and undoes it.
+    pub const ROLLBACKS: Self = Self::since(FORMAT_12, "rollbacks of rollouts");
 
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {

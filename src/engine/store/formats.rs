@@ -9,6 +9,7 @@ use super::features::Feature;
 use crate::clock;
 use crate::domain::catalog::{Change, Command, IdentityChange, OutputChange, UpdateBroker, UpdateRegistry};
 use crate::domain::output::OutputSizeLimit;
+use crate::domain::rollout::change::RolloutAction;
 use crate::domain::token::{FolderGrant, Role};
 
 /// How long a change waits for the cluster to switch to a newer format. Covers several of the leader's format checks.
@@ -17,7 +18,7 @@ const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
 const CHECKS: &[fn(&Command) -> Option<Feature>] =
-    &[of_settings, of_output_size, of_backups, of_writers, of_disabled_creation, of_roles];
+    &[of_settings, of_output_size, of_rollbacks, of_backups, of_writers, of_disabled_creation, of_roles];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -90,6 +91,11 @@ fn of_roles(command: &Command) -> Option<Feature> {
 
 fn of_backups(command: &Command) -> Option<Feature> {
     matches!(command, Command::RecordBackup(_)).then_some(Feature::BACKUP_RECORDS)
+}
+
+fn of_rollbacks(command: &Command) -> Option<Feature> {
+    matches!(command, Command::ChangeRollout(it) if matches!(it.action, RolloutAction::Rollback(_)))
+        .then_some(Feature::ROLLBACKS)
 }
 
 /// The previous release would ignore a registry or broker setting that it lacks.

@@ -13,7 +13,7 @@ use crate::domain::rollout::change::RolloutChange;
 use crate::domain::rollout::progress::Rollout;
 
 impl CatalogHandle {
-    /// Creates, pauses, resumes or cancels a rollout, and returns its new state.
+    /// Makes an operator's change to a rollout. Returns the rollout's new state, or its rollback.
     ///
     /// # Errors
     /// [`StoreError`].

@@ -75,7 +75,11 @@ impl BulkPass {
             let seen = round.see(&device).filter(|it| is_same(it.device) && candidates.admits(*it));
             let Some(seen) = seen.filter(|_| rollout.records.stored(&device).is_none()) else { continue };
             let usual = || round.start_of(candidates.plan(), seen, Readiness::Listening);
-            steps.add_start(device.clone(), candidates.overridden(seen).unwrap_or_else(usual));
+            let start = candidates.restoring(seen, round.settings.config_bytes_max);
+            steps.add_start(
+                device.clone(),
+                start.or_else(|| candidates.overridden(seen)).unwrap_or_else(usual),
+            );
             self.proposed.push((device, created_at));
         }
         if self.is_surveyed && self.matches.is_empty() && self.proposed.is_empty() {

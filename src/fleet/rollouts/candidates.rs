@@ -9,6 +9,7 @@ use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_outputs::expression::NoValue;
 
 use super::plan::{DeviceInView, PlanCache, RolloutPlan};
+use super::rollback::Reversal;
 
 /// Where a device without a record stands in a rollout.
 pub enum Eligibility<'a> {
@@ -39,7 +40,7 @@ impl NewerPatch<'_> {
 
 /// Whether a patch was stored for a device. Where the record cannot tell, the config does: storing may have been the
 /// error, and a record from before the device's creation may be that of an earlier device with the same ID.
-fn was_stored(rollout: &Rollout, plan: &RolloutPlan, seen: DeviceInView<'_>) -> bool {
+pub fn was_stored(rollout: &Rollout, plan: &RolloutPlan, seen: DeviceInView<'_>) -> bool {
     rollout.record_of(&seen.device.id, seen.device.created_at).is_some_and(|record| {
         let is_doubtful = record.status == RolloutStatus::Error || record.at < seen.device.created_at;
         let was_started = !record.status.is_overridden() || record.start_index > 0;
@@ -53,17 +54,21 @@ struct PendingSet<'a> {
     plan: Rc<RolloutPlan>,
     /// Oldest first.
     newer: Vec<NewerPatch<'a>>,
-    /// The patches that this one rolls back: those of the same part that an immediate patch refers to.
+    /// The patches that this one may be meant to undo: those of the same part that an immediate patch refers to.
     reverted: Vec<(&'a Rollout, Rc<RolloutPlan>)>,
+    /// Set for a rollback, which selects its devices itself.
+    reversal: Option<Reversal<'a>>,
 }
 
 impl<'a> PendingSet<'a> {
     fn new(catalog: &'a Catalog, rollout: &'a Rollout, plans: &mut PlanCache) -> Option<Self> {
         let plan = plans.get(rollout)?;
         let mut newer = Vec::new();
-        if plan.patch.is_some() {
+        if rollout.is_reversible() {
             let all =
                 catalog.rollouts_of(&rollout.registry).iter().skip_while(|it| it.id != rollout.id).skip(1);
+            // A rollback overrides no rollout, because it only restores what the devices had before.
+            let all = all.filter(|it| !it.is_rollback);
             for other in all.filter(|it| it.records.count() > 0 && it.spec.has_target_of(&rollout.spec)) {
                 newer.extend(plans.get(other).map(|other_plan| NewerPatch {
                     rollout: other,
@@ -78,11 +83,14 @@ impl<'a> PendingSet<'a> {
             .filter(|it| it.spec.has_target_of(&rollout.spec))
             .filter_map(|it| Some((&**it, plans.get(it)?)))
             .collect();
-        Some(Self { rollout, plan, newer, reverted })
+        Some(Self { rollout, plan, newer, reverted, reversal: Reversal::new(catalog, rollout, plans) })
     }
 
     /// A disabled device takes only a rollback, without which it would get the bad config once it is enabled.
     fn admits(&self, seen: DeviceInView<'_>) -> bool {
+        if self.rollout.is_rollback {
+            return self.reversal.as_ref().is_some_and(|it| it.changed(seen).is_some());
+        }
         !seen.device.is_disabled
             || self.reverted.iter().any(|(rollout, plan)| was_stored(rollout, plan, seen))
     }
@@ -162,6 +170,12 @@ impl<'a> Candidates<'a> {
     /// The plan of the rollout itself.
     pub fn plan(&self) -> &RolloutPlan {
         &self.own.plan
+    }
+
+    /// The start of a device in a rollback; `None` in any other rollout.
+    pub fn restoring(&self, seen: DeviceInView<'_>, config_bytes_max: usize) -> Option<DeviceStart> {
+        let reversal = self.own.reversal.as_ref()?;
+        Some(reversal.start_of(seen, &reversal.changed(seen)?, config_bytes_max))
     }
 
     /// The start of a device that has taken a newer change; `None` for any other device.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use rookery_engine::domain::address::DEVICES;
-use rookery_engine::domain::catalog::{Catalog, Device};
+use rookery_engine::domain::catalog::{Catalog, Device, Gate};
 use rookery_engine::domain::device_command::{CommandId, CommandStatus};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::kind::Kind;
@@ -181,12 +182,14 @@ impl<'a> Round<'a> {
         let mut after = before.clone();
         after.merge(patch);
         let (config, version) = (after.to_string(), twin.version());
+        let previous = self.view.has(Gate::ROLLBACKS).then(|| patch.inverse(&before).to_string().into());
         match readiness {
             _ if config.len() > self.settings.config_bytes_max => DeviceStart::Unpatchable,
-            Readiness::Unchanged => {
-                DeviceStart::Unchanged { config: (after != before).then(|| config.into()), version }
+            Readiness::Unchanged if after == before => {
+                DeviceStart::Unchanged { config: None, version, previous: None }
             }
-            _ => DeviceStart::Patch { config: config.into(), version },
+            Readiness::Unchanged => DeviceStart::Unchanged { config: Some(config.into()), version, previous },
+            _ => DeviceStart::Patch { config: config.into(), version, previous },
         }
     }
 
@@ -280,11 +283,7 @@ impl RoundSteps {
         self.devices += 1;
         self.listening +=
             u64::from(!matches!(start, DeviceStart::Unchanged { .. } | DeviceStart::Overridden { .. }));
-        if let DeviceStart::Patch { config, .. } | DeviceStart::Unchanged { config: Some(config), .. } =
-            &start
-        {
-            self.bytes += config.len();
-        }
+        self.bytes += start.config().map_or(0, Bytes::len) + start.previous().map_or(0, Bytes::len);
         self.starts.push(RolloutStep::Start(device, start));
     }
 }

@@ -58,7 +58,7 @@ fn status_in(rollout: &Rollout, seen: DeviceInView<'_>) -> Option<RolloutStatus>
     rollout.record_of(&seen.device.id, seen.device.created_at).map(|record| record.status)
 }
 
-/// A failure is history once a newer rollout, such as a retry, has succeeded on the same part or subtopic.
+/// A failure is history once a newer rollout, such as a retry or a rollback, has succeeded on the same part or subtopic.
 fn is_open_failure(
     status: RolloutStatus,
     rollout: &Rollout,
@@ -66,7 +66,7 @@ fn is_open_failure(
     seen: DeviceInView<'_>,
 ) -> bool {
     let repairs = |it: &Arc<Rollout>| {
-        (rollout.spec.bulk || !it.spec.bulk)
+        (rollout.spec.bulk || !it.spec.bulk || it.is_rollback)
             && it.spec.has_target_of(&rollout.spec)
             && status_in(it, seen) == Some(RolloutStatus::Succeeded)
     };

@@ -54,7 +54,7 @@ rookery.devices.v1.AuthorityService viewer: List denied: Add ClearRevocations Li
 rookery.devices.v1.CommandService reader: Get List support: Call Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: CheckCertificate DisableDevice EnableDevice
 rookery.devices.v1.ImportService denied: ParseCsv
-rookery.devices.v1.RolloutService reader: Get List ListDevices denied: Cancel Pause Resume Start
+rookery.devices.v1.RolloutService reader: Get List ListDevices denied: Cancel Pause Resume Rollback Start
 rookery.devices.v1.TwinService reader: Get operator: Resend Update denied: ResendInRegistry
 rookery.fleet.v1.FleetService reader: Export denied: Apply
 rookery.fleet.v1.HistoryService viewer: GetHistory

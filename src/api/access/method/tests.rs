@@ -114,7 +114,7 @@ rookery.devices.v1.CredentialService
 rookery.devices.v1.ImportService
   EA: ParseCsv
 rookery.devices.v1.RolloutService
-  EA: Cancel Pause Resume Start
+  EA: Cancel Pause Resume Rollback Start
   RSOEA: Get List ListDevices
 rookery.devices.v1.TwinService
   EA: ResendInRegistry

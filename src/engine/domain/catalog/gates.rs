@@ -176,4 +176,10 @@ impl Gate {
     /// CAs, issuers and authenticators admit no device or certificate that was deleted before the registry had them.
     /// Before: only later deletions blocked a name or a certificate.
     pub const PROVISIONING_READS_TOMBSTONES: Self = Self::since(12);
+    /// A patch keeps the previous values of its devices, and its retries keep their records as long as it does.
+    /// Before: a rollback was another rollout, with values that the operator had to supply.
+    pub const ROLLBACKS: Self = Self::since(12);
+    /// Only an approval that names its wave ends a pause for approval.
+    /// Before: resuming did too.
+    pub const EXPLICIT_APPROVALS: Self = Self::since(12);
 }

@@ -13,6 +13,7 @@ use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::SharedResource;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::labels::LabelError;
+use crate::domain::rollout::family::RollbackError;
 use crate::domain::session::SessionId;
 
 /// The conflict with the current state that prevents a command. U-D9 lists the corresponding API status codes.
@@ -175,6 +176,20 @@ pub enum Rejection {
         "rollout {name:?} does not wait for the approval of wave {wave}: it is {state} in wave {current}"
     )]
     WaveNotAwaited { name: SmolStr, wave: u32, current: u32, state: &'static str },
+    /// Resuming does not approve a wave. Waves are counted from 1.
+    #[error(
+        "rollout {name:?} waits for the approval of wave {wave}: to approve it, run rollout resume with --wave {wave}"
+    )]
+    WaveNotApproved { name: SmolStr, wave: u32 },
+    /// A rollout that a restore has paused resumes only if the caller says so.
+    #[error(
+        "rollout {name:?} was restored from a backup, and may have been canceled after that backup: to continue, \
+         run rollout resume with --restored"
+    )]
+    RolloutRestored { name: SmolStr },
+    /// A rollout cannot be rolled back.
+    #[error(transparent)]
+    Rollback(#[from] RollbackError),
     /// The registry has a CA of this name.
     #[error("the registry already has a CA named {name:?}")]
     AuthorityNameTaken { name: SmolStr },

@@ -229,7 +229,7 @@ impl Catalog {
 
     /// A copy for use in another cluster, without sessions, last wills, queue placement and other cluster-specific
     /// state. If there are outputs, the number of partitions is kept, so that they miss no messages.
-    /// Running rollouts are paused. [`super::PortableRecords`] must select the same records.
+    /// Rollouts are paused. [`super::PortableRecords`] must select the same records.
     #[must_use]
     pub fn without_sessions(&self) -> Self {
         let partitions = if self.has_outputs() { self.partition_count() } else { 0 };

@@ -33,11 +33,24 @@ pub enum RolloutAction {
         wave: u8,
     },
     Cancel,
+    /// Cancels the rollout's family, and adds the bulk change that undoes it. Needs format 12.
+    Rollback(RollbackRequest),
     /// The leader's decisions about the rollout with this ID. From the time of expiry, ends the rollout instead.
     Steps {
         id: u64,
         steps: Vec<RolloutStep>,
     },
+}
+
+/// The content of [`RolloutAction::Rollback`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RollbackRequest {
+    /// The ID of the new bulk change.
+    pub id: u64,
+    /// A normalized patch to send instead of each device's previous values.
+    pub config: Option<String>,
+    /// The changed devices, as the proposer has counted them.
+    pub devices: u64,
 }
 
 /// One decision of the leader. A step whose conditions no longer hold is ignored.
@@ -69,10 +82,11 @@ pub enum RolloutStep {
 /// How a device starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceStart {
-    /// Stores the merged config, if the stored one still has this version.
-    Patch { config: Bytes, version: u64 },
+    /// Stores the merged config, if the stored one still has this version. From format 12 on, `previous` is the patch
+    /// that undoes the change.
+    Patch { config: Bytes, version: u64, previous: Option<Bytes> },
     /// As `Patch`, but skips the device, and therefore needs no room. `None` if the stored config needs no change.
-    Unchanged { config: Option<Bytes>, version: u64 },
+    Unchanged { config: Option<Bytes>, version: u64, previous: Option<Bytes> },
     /// Sends the rollout's command under this ID.
     Send(CommandId),
     /// Fails a device whose config cannot be patched.
@@ -82,6 +96,25 @@ pub enum DeviceStart {
     Overridden { by: SmolStr, is_whole: bool },
 }
 
+impl DeviceStart {
+    /// The patch that undoes the change, if the start carries one.
+    pub fn previous(&self) -> Option<&Bytes> {
+        match self {
+            Self::Patch { previous, .. } | Self::Unchanged { previous, .. } => previous.as_ref(),
+            Self::Send(_) | Self::Unpatchable | Self::Overridden { .. } => None,
+        }
+    }
+
+    /// The config that the start stores, if any.
+    pub fn config(&self) -> Option<&Bytes> {
+        match self {
+            Self::Patch { config, .. } => Some(config),
+            Self::Unchanged { config, .. } => config.as_ref(),
+            Self::Send(_) | Self::Unpatchable | Self::Overridden { .. } => None,
+        }
+    }
+}
+
 impl RolloutChange {
     /// The leader's steps for a rollout.
     pub fn steps(rollout: &Rollout, at: Timestamp, steps: Vec<RolloutStep>) -> Self {
@@ -89,7 +122,8 @@ impl RolloutChange {
         Self { registry: rollout.registry.clone(), name: rollout.name.clone(), at, action }
     }
 
-    /// Whether the change adds a rollout or records, and so needs more memory and disk space.
+    /// Whether the change adds a rollout or records, and so needs more memory and disk space. A rollback does not
+    /// count, because it must be able to stop its family on a node that lacks memory.
     pub fn grows_catalog(&self) -> bool {
         match &self.action {
             RolloutAction::Create(_) => true,
@@ -99,6 +133,7 @@ impl RolloutChange {
             RolloutAction::Pause
             | RolloutAction::Resume { .. }
             | RolloutAction::Approve { .. }
+            | RolloutAction::Rollback(_)
             | RolloutAction::Cancel => false,
         }
     }

@@ -79,6 +79,12 @@ impl RolloutState {
         !self.reason().is_empty()
     }
 
+    /// Whether a restore changes the state to [`Self::PausedByRestore`]: whenever a plain `resume` would otherwise
+    /// start devices, although the rollout may have been canceled after the backup.
+    pub const fn is_paused_by_restoring(self) -> bool {
+        matches!(self, Self::Running | Self::PausedByOperator | Self::PausedForQuota)
+    }
+
     /// Whether the rollout has paused itself because of a problem.
     pub const fn is_halted(self) -> bool {
         matches!(self, Self::PausedForFailures | Self::PausedForQuota)
@@ -107,8 +113,13 @@ pub struct Rollout {
     pub registry: RegistryId,
     pub name: SmolStr,
     pub spec: Arc<RolloutSpec>,
-    /// The rollouts that the expressions read. They are kept until this rollout has finished.
+    /// The rollouts that the expressions read, or the family of a rollback. They are kept until this rollout has
+    /// finished.
     pub references: Vec<SmolStr>,
+    /// Whether this is the bulk change that undoes `references`. From format 12 on.
+    pub is_rollback: bool,
+    /// The name of the latest rollback of this rollout.
+    pub rolled_back_by: Option<SmolStr>,
     /// The IDs of the patches that were unfinished when this patch was created, and that it does not contradict. Any
     /// other older patch of the same part needs this rollout's records until it has finished.
     pub independent_of: Vec<u64>,
@@ -156,6 +167,8 @@ impl Rollout {
             name,
             spec: Arc::new(spec),
             references: Vec::new(),
+            is_rollback: false,
+            rolled_back_by: None,
             independent_of: Vec::new(),
             created_at: at,
             created_index: 0,
@@ -181,9 +194,15 @@ impl Rollout {
         self.overrides.count(&record, 1);
     }
 
-    /// Whether this is an unfinished patch that has yet to start or skip a device.
+    /// Whether this is a patch that a rollback can undo.
+    pub fn is_reversible(&self) -> bool {
+        self.template().is_none() && !self.is_rollback
+    }
+
+    /// Whether this is an unfinished patch that has yet to start or skip a device. A rollback does not count, because
+    /// it examines each config itself.
     pub fn may_patch(&self, device: &DeviceId) -> bool {
-        !self.state.is_finished() && self.template().is_none() && self.records.stored(device).is_none()
+        !self.state.is_finished() && self.is_reversible() && self.records.stored(device).is_none()
     }
 
     /// Records that a device's own config change has overridden this patch. The device need not match `where` yet,
@@ -269,14 +288,15 @@ impl Rollout {
         self.records.get(device).filter(|it| !is_earlier(it))
     }
 
-    /// Whether this is a bulk change, or another rollout whose name was generated. Nobody repeats such a name.
+    /// Whether this is a bulk change, or another rollout whose name was generated. Nobody repeats such a name. A
+    /// request for a rollback can be repeated, so a rollback counts as named.
     pub fn is_unnamed(&self) -> bool {
         let is_generated = |(kind, number): (&str, &str)| {
             ["twin", "command", "rollout"].contains(&kind)
                 && number.len() == 12
                 && number.bytes().all(|it| it.is_ascii_hexdigit())
         };
-        self.spec.bulk || self.name.split_once('-').is_some_and(is_generated)
+        self.spec.bulk && !self.is_rollback || self.name.split_once('-').is_some_and(is_generated)
     }
 
     /// Whether a bulk change has yet to reach the devices that matched.

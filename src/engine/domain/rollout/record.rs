@@ -146,9 +146,10 @@ pub struct RolloutRecord {
     /// When the device got this status.
     pub at: Timestamp,
     /// The log index of the start. Only states with a higher index are evaluated. 0 if the device was overridden
-    /// before it started.
+    /// before it started, or if another device has taken its ID during a bulk patch.
     pub start_index: u64,
-    /// The device's command; 0 in a rollout of a patch.
+    /// The device's command. In a rollout of a patch, the number of the device's
+    /// [previous values](super::previous_values), or 0.
     pub command: CommandId,
     /// How long one connection must last for the device to succeed. See [`super::health::steady_s`].
     pub steady_s: u32,

@@ -2,8 +2,10 @@
 
 use std::ops::Bound;
 
+use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
+use super::previous_values::PreviousValues;
 use super::record::{RolloutRecord, RolloutStatus, StatusCounts};
 use crate::domain::id::DeviceId;
 
@@ -22,6 +24,8 @@ pub struct RolloutRecords {
     total: StatusCounts,
     is_archived: bool,
     discarded_successes: u64,
+    /// Discarded together with the records, which refer to them.
+    pub previous_values: PreviousValues,
 }
 
 fn after<'a>(
@@ -65,7 +69,30 @@ impl RolloutRecords {
     /// What a snapshot stores before the records themselves.
     #[must_use]
     pub fn head(&self) -> Self {
-        if self.is_archived { self.clone() } else { Self::with_discarded_successes(self.discarded_successes) }
+        if self.is_archived {
+            return self.clone();
+        }
+        Self {
+            previous_values: self.previous_values.clone(),
+            ..Self::with_discarded_successes(self.discarded_successes)
+        }
+    }
+
+    /// Begins to keep previous values, unless it is too late to have those of all devices.
+    pub fn keep_previous_values(&mut self) {
+        if self.count() == 0 && !self.is_archived && !self.previous_values.is_complete() {
+            self.previous_values = PreviousValues::complete([]);
+        }
+    }
+
+    /// Whether the previous values of all changed devices are known.
+    pub fn has_previous_values(&self) -> bool {
+        self.previous_values.is_complete() || self.count() == 0
+    }
+
+    /// The patch that undoes the change of a record's device; `None` if nothing was stored, or if it is unknown.
+    pub fn previous_values_of(&self, record: &RolloutRecord) -> Option<&Bytes> {
+        self.previous_values.get(record.command.0)
     }
 
     /// Whether all records were discarded.
@@ -123,9 +150,9 @@ impl RolloutRecords {
         self.unstarted.len() as u64
     }
 
-    /// The number of records that count toward the quota, which includes the unstarted ones.
+    /// The number of records that count toward the quota, which includes the unstarted ones and the previous values.
     pub fn stored_count(&self) -> u64 {
-        self.count() + self.unstarted_count()
+        self.count() + self.unstarted_count() + self.previous_values.record_count()
     }
 
     /// The counts of all waves together.

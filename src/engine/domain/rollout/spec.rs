@@ -14,7 +14,7 @@ pub const FILE_BYTES_MAX: usize = 128 * 1024;
 /// The entry of `waves` that waits for approval.
 pub const PAUSE: &str = "pause";
 
-const NAME_CHARACTERS_MAX: usize = 63;
+pub(super) const NAME_CHARACTERS_MAX: usize = 63;
 const WAVES_MAX: usize = 20;
 const DAY_S: u32 = 24 * 60 * 60;
 const EXPIRES_MAX_S: u32 = 365 * DAY_S;

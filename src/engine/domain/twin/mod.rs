@@ -3,8 +3,9 @@
 //! Strings and numbers keep their original text, so `30` never becomes `30.0` and large numbers lose no digits. This
 //! code runs only for reads and before a change is proposed: the replicated state machine never parses JSON.
 //!
-//! [`text`] reads and writes the JSON.
+//! [`text`] reads and writes the JSON, and [`inverse`] undoes a patch.
 
+mod inverse;
 mod text;
 
 use std::borrow::Cow;

@@ -4,14 +4,16 @@ use super::sample;
 use crate::domain::catalog::Command;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
+use crate::domain::rollout::change::{
+    DeviceStart, RollbackRequest, RolloutAction, RolloutChange, RolloutStep,
+};
 use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::{RolloutStatus, StatusCounts};
 use crate::domain::rollout::record_set::RolloutRecords;
 use crate::domain::rollout::spec::{Portion, RolloutSpec};
 use crate::domain::rollout::tests::{command_spec, patch_spec};
 use crate::domain::timestamp::Timestamp;
-use crate::store::features::{FORMAT_5, FORMAT_6, FORMAT_7};
+use crate::store::features::{FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_12};
 use crate::store::wire;
 
 const NOW: Timestamp = Timestamp::from_nanoseconds(7_000_000_000_000_000);
@@ -23,7 +25,7 @@ fn history(name: &str, spec: RolloutSpec, start: DeviceStart) -> Vec<Command> {
         PendingCount { devices: 3, waiting_for: vec!["x".into()], errors: 2, error: "e".to_owned(), at: NOW };
     let steps = vec![
         RolloutStep::Start(device(), start),
-        RolloutStep::Start(device(), DeviceStart::Unchanged { config: None, version: 3 }),
+        RolloutStep::Start(device(), DeviceStart::Unchanged { config: None, version: 3, previous: None }),
         RolloutStep::Start(device(), DeviceStart::Unpatchable),
         RolloutStep::Move { device: device(), from: RolloutStatus::Started, to: RolloutStatus::Silent },
         RolloutStep::Count { pending, records: 1 },
@@ -49,7 +51,7 @@ fn every_change_of_a_rollout_and_every_state_reads_back() {
     let patches = history(
         "a",
         patch_spec("1 pause 12.5% 100%"),
-        DeviceStart::Patch { config: "{}".into(), version: 0 },
+        DeviceStart::Patch { config: "{}".into(), version: 0, previous: None },
     );
     let commands = history("b", command_spec("100%"), DeviceStart::Send(CommandId(5)));
     for (command, index) in patches.into_iter().chain(commands).zip(200..) {
@@ -136,4 +138,31 @@ fn overridden_and_deferred_devices_read_back() {
     let mut bytes = Vec::new();
     wire::write_snapshot(&state, FORMAT_7, &mut bytes).unwrap();
     assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_7).unwrap().0, state);
+}
+
+#[test]
+fn previous_values_and_rollbacks_read_back() {
+    let (registry, device) = (RegistryId::new("r1"), DeviceId::new("d1"));
+    let rollout = Rollout::new(9, registry.clone(), "a".into(), patch_spec("100%"), NOW);
+    let previous = Some(r#"{"v":1}"#.into());
+    let start = DeviceStart::Patch { config: r#"{"v":2}"#.into(), version: 0, previous: previous.clone() };
+    let steps = RolloutChange::steps(&rollout, NOW, vec![RolloutStep::Start(device.clone(), start)]);
+    let request = RollbackRequest { id: 10, config: Some(r#"{"v":0}"#.to_owned()), devices: 1 };
+    let create = RolloutChange { action: RolloutAction::Create(Box::new(rollout)), ..steps.clone() };
+    let rollback = RolloutChange { action: RolloutAction::Rollback(request), ..steps.clone() };
+    let mut state = sample::state();
+    state.enter_format(FORMAT_12);
+    for (command, index) in [create, steps, rollback].map(Command::ChangeRollout).into_iter().zip(200..) {
+        assert_eq!(
+            sample::decode_up_to(wire::encode_command(&command, FORMAT_12), FORMAT_12).as_ref(),
+            Ok(&command)
+        );
+        state.apply(index, command, &mut Vec::new()).unwrap();
+    }
+    let records = &state.rollout(&registry, "a").unwrap().records;
+    assert_eq!(records.previous_values_of(records.get(&device).unwrap()), previous.as_ref());
+    assert!(state.rollout(&registry, "a-rollback").unwrap().is_rollback);
+    let mut bytes = Vec::new();
+    wire::write_snapshot(&state, FORMAT_12, &mut bytes).unwrap();
+    assert_eq!(wire::read_snapshot(&mut &bytes[..], FORMAT_12).unwrap().0, state);
 }

@@ -10,14 +10,17 @@ use super::{WireError, required};
 use crate::domain::catalog::Record;
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
-use crate::domain::rollout::change::{DeviceStart, RolloutAction, RolloutChange, RolloutStep};
+use crate::domain::rollout::change::{
+    DeviceStart, RollbackRequest, RolloutAction, RolloutChange, RolloutStep,
+};
 use crate::domain::rollout::overrides::{Overrides, OverridingChange};
+use crate::domain::rollout::previous_values::PreviousValues;
 use crate::domain::rollout::progress::{BulkProgress, PendingCount, Rollout, RolloutState};
 use crate::domain::rollout::record::{RolloutRecord, RolloutStatus, StatusCounts};
 use crate::domain::rollout::record_set::RolloutRecords;
 use crate::domain::rollout::spec::{CommandTemplate, Portion, RolloutPayload, RolloutSpec, parse_waves};
-use pb::rollout::{Archive, Counts, Override};
-use pb::rollout_change::{Action, Steps};
+use pb::rollout::{Archive, Counts, InversePatches, Override};
+use pb::rollout_change::{Action, Rollback, Steps};
 use pb::rollout_spec::{Patch, Payload, Template};
 use pb::rollout_step::{Config, Count, Kind, Overridden, Transition};
 
@@ -47,7 +50,14 @@ pub(super) fn rollout_to_wire(rollout: &Rollout) -> pb::Rollout {
         overrides: rollout.overrides.all().iter().map(override_to_wire).collect(),
         discarded_successes: rollout.records.discarded_successes(),
         kept_places: rollout.kept_places,
+        is_rollback: rollout.is_rollback,
+        rolled_back_by: rollout.rolled_back_by.as_ref().map(SmolStr::to_string),
+        previous_values: previous_values_to_wire(&rollout.records.previous_values),
     }
+}
+
+fn previous_values_to_wire(table: &PreviousValues) -> Option<InversePatches> {
+    table.is_complete().then(|| InversePatches { patches: table.all().cloned().collect() })
 }
 
 fn override_to_wire(change: &OverridingChange) -> Override {
@@ -82,6 +92,13 @@ fn archive_from_wire(archive: Archive) -> RolloutRecords {
 
 pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireError> {
     let state = RolloutState::ALL.into_iter().find(|state| *state as u32 == rollout.state);
+    let mut records = match rollout.archive {
+        Some(archive) => archive_from_wire(archive),
+        None => RolloutRecords::with_discarded_successes(rollout.discarded_successes),
+    };
+    if let Some(previous) = rollout.previous_values {
+        records.previous_values = PreviousValues::complete(previous.patches.iter().map(own));
+    }
     Ok(Rollout {
         id: rollout.id,
         registry: RegistryId::new(rollout.registry_id),
@@ -106,10 +123,9 @@ pub(super) fn rollout_from_wire(rollout: pb::Rollout) -> Result<Rollout, WireErr
             resumed_index: rollout.resumed_index,
         },
         overrides: Overrides::new(rollout.overrides.into_iter().map(override_from_wire).collect()),
-        records: match rollout.archive {
-            Some(archive) => archive_from_wire(archive),
-            None => RolloutRecords::with_discarded_successes(rollout.discarded_successes),
-        },
+        is_rollback: rollout.is_rollback,
+        rolled_back_by: rollout.rolled_back_by.map(SmolStr::from),
+        records,
     })
 }
 
@@ -246,6 +262,9 @@ pub(super) fn rollout_change_to_wire(change: &RolloutChange) -> pb::RolloutChang
             RolloutAction::Resume { accept_failures } => Action::Resume(*accept_failures),
             RolloutAction::Approve { wave } => Action::Approve((*wave).into()),
             RolloutAction::Cancel => Action::Cancel(true),
+            RolloutAction::Rollback(RollbackRequest { id, config, devices }) => {
+                Action::Rollback(Rollback { id: *id, config: config.clone(), devices: *devices })
+            }
             RolloutAction::Steps { id, steps } => {
                 Action::Steps(Steps { id: *id, steps: steps.iter().map(step_to_wire).collect() })
             }
@@ -266,6 +285,9 @@ pub(super) fn rollout_change_from_wire(change: pb::RolloutChange) -> Result<Roll
                 wave: u8::try_from(wave).map_err(|_| WireError::Malformed { field: "approved wave" })?,
             },
             Action::Cancel(_) => RolloutAction::Cancel,
+            Action::Rollback(Rollback { id, config, devices }) => {
+                RolloutAction::Rollback(RollbackRequest { id, config, devices })
+            }
             Action::Steps(Steps { id, steps }) => RolloutAction::Steps {
                 id,
                 steps: steps.into_iter().map(step_from_wire).collect::<Result<_, _>>()?,
@@ -295,8 +317,12 @@ fn step_to_wire(step: &RolloutStep) -> pb::RolloutStep {
 
 fn start_to_wire(start: &DeviceStart) -> Kind {
     match start.clone() {
-        DeviceStart::Patch { config, version } => Kind::Patch(Config { config: Some(config), version }),
-        DeviceStart::Unchanged { config, version } => Kind::Unchanged(Config { config, version }),
+        DeviceStart::Patch { config, version, previous } => {
+            Kind::Patch(Config { config: Some(config), version, previous })
+        }
+        DeviceStart::Unchanged { config, version, previous } => {
+            Kind::Unchanged(Config { config, version, previous })
+        }
         DeviceStart::Send(id) => Kind::Send(id.0),
         DeviceStart::Unpatchable => Kind::Unpatchable(true),
         DeviceStart::Overridden { by, is_whole } => {
@@ -308,13 +334,22 @@ fn start_to_wire(start: &DeviceStart) -> Kind {
 fn step_from_wire(step: pb::RolloutStep) -> Result<RolloutStep, WireError> {
     let device = DeviceId::new(step.device_id);
     Ok(match required(step.kind, "step of a rollout")? {
-        Kind::Patch(Config { config, version }) => RolloutStep::Start(
+        Kind::Patch(Config { config, version, previous }) => RolloutStep::Start(
             device,
-            DeviceStart::Patch { config: own(&required(config, "config")?), version },
+            DeviceStart::Patch {
+                config: own(&required(config, "config")?),
+                version,
+                previous: previous.as_ref().map(own),
+            },
         ),
-        Kind::Unchanged(Config { config, version }) => {
-            RolloutStep::Start(device, DeviceStart::Unchanged { config: config.as_ref().map(own), version })
-        }
+        Kind::Unchanged(Config { config, version, previous }) => RolloutStep::Start(
+            device,
+            DeviceStart::Unchanged {
+                config: config.as_ref().map(own),
+                version,
+                previous: previous.as_ref().map(own),
+            },
+        ),
         Kind::Send(id) => RolloutStep::Start(device, DeviceStart::Send(CommandId(id))),
         Kind::Unpatchable(_) => RolloutStep::Start(device, DeviceStart::Unpatchable),
         Kind::Transition(Transition { from, to }) => {

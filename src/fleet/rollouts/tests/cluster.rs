@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials, NewPassword,
-    Outcome, Rejection, SetPermanent, SpaceSettingsPatch, TopicAliases,
+    AttributesPatch, Catalog, Change, Command, CreateDevice, CreateRegistry, Event, Mutation, NewCredentials,
+    NewPassword, Outcome, Rejection, SetPermanent, SpaceSettingsPatch, TopicAliases, UpdateDevice,
 };
 use rookery_engine::domain::device_type::DeviceType;
 use rookery_engine::domain::id::{DeviceId, FolderId, OperationId, PasswordId, RegistryId};
@@ -16,7 +16,7 @@ use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::quota::CatalogLimits;
 use rookery_engine::domain::resolve::TopicOptions;
-use rookery_engine::domain::rollout::change::{RolloutAction, RolloutChange, RolloutStep};
+use rookery_engine::domain::rollout::change::{RollbackRequest, RolloutAction, RolloutChange, RolloutStep};
 use rookery_engine::domain::rollout::progress::Rollout;
 use rookery_engine::domain::rollout::record::RolloutStatus;
 use rookery_engine::domain::rollout::spec::RolloutSpec;
@@ -29,6 +29,7 @@ use crate::fleet::rollouts::overlap::NewRollout;
 use crate::fleet::rollouts::plan::{PlanCache, RolloutPlan};
 use crate::fleet::rollouts::round::{RolloutSettings, Round};
 use crate::fleet::rollouts::schedule::{ROUND_GAP, RolloutSchedule};
+use crate::fleet::twin::StoredTwin;
 
 pub const NODE: u32 = 1;
 pub const EPOCH: u64 = 1;
@@ -181,7 +182,8 @@ impl SimulatedCluster {
         spec.check().unwrap();
         let plan = RolloutPlan::compile(&spec).unwrap();
         let rollout = Rollout::new(self.catalog.applied_index(), registry(), name.into(), spec, self.now);
-        let new = NewRollout::new(self.catalog.clone(), rollout, &plan);
+        let references = plan.references().map(|(_, other)| other.into()).collect();
+        let new = NewRollout::new(self.catalog.clone(), Rollout { references, ..rollout }, &plan);
         self.control(name, RolloutAction::Create(Box::new(new.rollout))).map(|_| new.overtakes)
     }
 
@@ -194,8 +196,45 @@ impl SimulatedCluster {
         }))
     }
 
+    /// Starts the rollback of a rollout, or returns the existing one.
+    pub fn roll_back(&mut self, name: &str, config: Option<&str>) -> Result<Arc<Rollout>, Rejection> {
+        let request = RollbackRequest {
+            id: self.catalog.applied_index(),
+            config: config.map(str::to_owned),
+            devices: 0,
+        };
+        match self.control(name, RolloutAction::Rollback(request))? {
+            Outcome::Rollout(rollback) => Ok(rollback),
+            outcome => panic!("the outcome of a rollback is {outcome:?}"),
+        }
+    }
+
+    pub fn set_disabled(&mut self, id: &DeviceId, is_disabled: bool) {
+        self.mutate(Change::UpdateDevice(UpdateDevice {
+            id: id.clone(),
+            attributes: AttributesPatch::default(),
+            topic_aliases: None,
+            disabled: Some(is_disabled),
+        }));
+    }
+
+    /// A device's stored config; empty if there is none.
+    pub fn config(&self, id: &DeviceId) -> String {
+        let device = self.catalog.device(id.as_str()).unwrap();
+        let config = StoredTwin::read(&self.catalog, device, "", self.now).config;
+        config.map(|it| String::from_utf8(it.payload.to_vec()).unwrap()).unwrap_or_default()
+    }
+
     /// Decides, applies the steps, and lets the time pass that the leader would wait. Returns that time.
     pub fn round(&mut self) -> Duration {
+        let wait = self.decide();
+        self.repeat_proposal();
+        self.advance(wait.max(ROUND_GAP));
+        wait
+    }
+
+    /// Decides, without applying the steps. Returns the time that the leader would then wait.
+    pub fn decide(&mut self) -> Duration {
         let mut signals = self.inbox.take(Duration::ZERO);
         signals.sort_by(|one, other| one.device.cmp(&other.device));
         let round = Round {
@@ -210,12 +249,10 @@ impl SimulatedCluster {
             changes.iter_mut().for_each(|change| override_started_devices(&round, change));
         }
         self.last_proposal = changes;
-        self.repeat_proposal();
-        self.advance(wait.max(ROUND_GAP));
         wait
     }
 
-    fn repeat_proposal(&mut self) {
+    pub fn repeat_proposal(&mut self) {
         for change in self.last_proposal.clone() {
             let _discarded = self.apply(Command::ChangeRollout(change));
         }

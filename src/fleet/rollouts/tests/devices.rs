@@ -64,41 +64,12 @@ pub struct SimulatedDevice {
 }
 
 impl SimulatedDevice {
-    fn open(&self, cluster: &mut SimulatedCluster, client_id: &str) -> SessionId {
-        let id =
-            SessionId { node: NODE, shard: 0, index: cluster.catalog.applied_index() as u32, generation: 1 };
-        let open = OpenSession {
-            id,
-            epoch: EPOCH,
-            principal: cluster.catalog.principal(self.id.as_str()).unwrap(),
-            client_id: client_id.into(),
-            credential: CredentialReference::Password(PasswordId::new(PASSWORD)),
-            peer: None,
-            at: cluster.now,
-            version: Version::default(),
-            request: None,
-            will: None,
-            notes_use: false,
-        };
-        cluster.apply(Command::OpenSession(open)).unwrap();
-        id
-    }
-
     fn connect(&mut self, cluster: &mut SimulatedCluster) {
         let client_id =
             if self.has_random_client_id { cluster.now.nanoseconds.to_string() } else { "app".to_owned() };
-        let id = self.open(cluster, &client_id);
+        let id = open(cluster, &self.id, &client_id);
         self.connection = Some((id, cluster.now));
-        let filters = ["$me/device/config", "$me/device/commands/#"];
-        let subscribe = ChangeSubscriptions {
-            id,
-            epoch: EPOCH,
-            added: Vec::from(filters.map(|filter| (filter.into(), QoS::AtLeastOnce.into()))),
-            wants_stored: Vec::new(),
-            removed: Vec::new(),
-            subscriptions_max: 10,
-        };
-        cluster.apply(Command::ChangeSubscriptions(subscribe)).unwrap();
+        subscribe(cluster, id);
     }
 
     /// Without an `end`, the server does not notice.
@@ -141,7 +112,39 @@ impl SimulatedDevice {
     }
 }
 
-fn close(cluster: &mut SimulatedCluster, id: SessionId, end: End) {
+pub fn open(cluster: &mut SimulatedCluster, device: &DeviceId, client_id: &str) -> SessionId {
+    let id = SessionId { node: NODE, shard: 0, index: cluster.catalog.applied_index() as u32, generation: 1 };
+    let open = OpenSession {
+        id,
+        epoch: EPOCH,
+        principal: cluster.catalog.principal(device.as_str()).unwrap(),
+        client_id: client_id.into(),
+        credential: CredentialReference::Password(PasswordId::new(PASSWORD)),
+        peer: None,
+        at: cluster.now,
+        version: Version::default(),
+        request: None,
+        will: None,
+        notes_use: false,
+    };
+    cluster.apply(Command::OpenSession(open)).unwrap();
+    id
+}
+
+pub fn subscribe(cluster: &mut SimulatedCluster, id: SessionId) {
+    let filters = ["$me/device/config", "$me/device/commands/#"];
+    let subscribe = ChangeSubscriptions {
+        id,
+        epoch: EPOCH,
+        added: Vec::from(filters.map(|filter| (filter.into(), QoS::AtLeastOnce.into()))),
+        wants_stored: Vec::new(),
+        removed: Vec::new(),
+        subscriptions_max: 10,
+    };
+    cluster.apply(Command::ChangeSubscriptions(subscribe)).unwrap();
+}
+
+pub fn close(cluster: &mut SimulatedCluster, id: SessionId, end: End) {
     let close = CloseSession {
         id,
         epoch: EPOCH,
@@ -242,7 +245,7 @@ impl World {
             close(cluster, id, End::KeepAliveTimeout);
         }
         if device.has_agent && device.agent.is_none() {
-            device.agent = Some(device.open(cluster, "agent"));
+            device.agent = Some(open(cluster, &device.id, "agent"));
         }
         if device.connection.is_none() {
             if cluster.now >= device.connects_at {

@@ -10,15 +10,11 @@ use super::cluster::registry;
 use crate::fleet::rollouts::plan::{DeviceInView, PlanCache};
 use crate::fleet::rollouts::standing::is_pending;
 
-const MANUAL: &str = include_str!("../../../../docs/devices/rollouts.md");
-
-/// The manual's rollback of the rollout with this name.
+/// A second rollout that undoes the one with this name, which is how the console rolls back in format 11.
 fn rollback_of(name: &str) -> RolloutSpec {
-    let (_, recipe) = MANUAL.split_once("name: firmware-2-1-rollback").unwrap();
-    let selector = recipe.lines().find_map(|line| line.strip_prefix("where: ")).unwrap();
     let patch = RolloutPayload::Patch { part: "".into(), patch: r#"{"version":"old"}"#.to_owned() };
     RolloutSpec {
-        selector: selector.trim_matches('\'').replace("firmware-2-1", name),
+        selector: format!(r#"!(rollout("{name}") in ["", "skipped"])"#),
         ..RolloutSpec::new(patch, true)
     }
 }

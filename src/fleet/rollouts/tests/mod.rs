@@ -5,6 +5,7 @@
 //! the devices are sent with a loop over unlimited mailboxes. [`cost`] tests that bulk commands do not delay rollouts.
 //! [`exposure`] checks that waves and rollbacks limit the damage of a bad change.
 //! [`overrides`] tests a newer patch for a device that has already started, and [`upgrade`] the data of format 6.
+//! [`rollback_model`] rolls back under random faults, and [`rollback_cases`] tests each rule of a rollback.
 //!
 //! `ROOKERY_ROLLOUT_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one. Even seeds use the tiny
 //! thresholds.
@@ -16,6 +17,8 @@ mod devices;
 mod exposure;
 mod operator;
 mod overrides;
+mod rollback_cases;
+mod rollback_model;
 mod upgrade;
 
 use std::collections::BTreeSet;

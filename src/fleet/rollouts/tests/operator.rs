@@ -214,6 +214,16 @@ impl World {
 
     fn control(&mut self, number: usize, action: RolloutAction) {
         let change = &mut self.changes[number];
+        let action = match self
+            .cluster
+            .rollout(&change.name)
+            .filter(|_| matches!(action, RolloutAction::Resume { .. }))
+        {
+            Some(it) if it.state == RolloutState::PausedForApproval => {
+                RolloutAction::Approve { wave: it.wave + 1 }
+            }
+            _ => action,
+        };
         let (is_pause, is_cancel) = (action == RolloutAction::Pause, action == RolloutAction::Cancel);
         if self.cluster.control(&change.name, action).is_ok() {
             (change.is_paused, change.is_canceled) = (is_pause, is_cancel);

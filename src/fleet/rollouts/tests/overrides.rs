@@ -39,8 +39,10 @@ fn outcome(before: Option<usize>, bulk_patch: &str, after: Option<usize>) -> [St
         RolloutSpec { failed_when, timeout_s: 10, watch_s: 9, ..RolloutSpec::new(patch(FIRMWARE), false) };
     cluster.start("firmware", spec).unwrap();
     let id = cluster.rollout("firmware").unwrap().id;
-    let start =
-        RolloutStep::Start(device.clone(), DeviceStart::Patch { config: FIRMWARE.into(), version: 0 });
+    let start = RolloutStep::Start(
+        device.clone(),
+        DeviceStart::Patch { config: FIRMWARE.into(), version: 0, previous: None },
+    );
     cluster.control("firmware", RolloutAction::Steps { id, steps: vec![start] }).unwrap();
     run(&mut cluster, &device, before, 1);
     cluster.start("fix", RolloutSpec::bulk_change(patch(bulk_patch), None)).unwrap();

@@ -1,4 +1,4 @@
-//! Creates, pauses, resumes and ends rollouts.
+//! Creates, pauses, resumes, ends and rolls back rollouts.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::domain::catalog::state::{Catalog, not_found};
 use crate::domain::device_command::CommandId;
 use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::principal::SpaceId;
-use crate::domain::rollout::change::{RolloutAction, RolloutChange};
+use crate::domain::rollout::change::{RollbackRequest, RolloutAction, RolloutChange};
+use crate::domain::rollout::family::{RollbackPlan, RolloutLinks};
 use crate::domain::rollout::progress::{Rollout, RolloutState};
 use crate::domain::rollout::record::RolloutRecord;
 use crate::domain::rollout::spec::RolloutPayload;
@@ -69,7 +70,13 @@ impl Catalog {
         };
         let (state, mut receivers) = (rollout.state, Vec::new());
         let is_holdable = self.has(Gate::HELD_BULK_COMMANDS) && rollout.is_bulk_command();
+        if self.has(Gate::ROLLBACKS) && rollout.is_reversible() {
+            rollout.records.keep_previous_values();
+        }
         match action {
+            RolloutAction::Rollback(request) => {
+                return self.roll_back(&rollout, &request, (position, at), events);
+            }
             // An archived rollout gives up its name, and the new rollout must come last.
             RolloutAction::Create(_) => {
                 rollout.created_index = if self.has(Gate::DEFERRED_COMMANDS) { position.index } else { 0 };
@@ -104,6 +111,9 @@ impl Catalog {
             RolloutAction::Pause if state != RolloutState::Running => {}
             RolloutAction::Pause => rollout.state = RolloutState::PausedByOperator,
             RolloutAction::Resume { accept_failures } => {
+                if self.has(Gate::EXPLICIT_APPROVALS) {
+                    rollout.check_no_approval_needed()?;
+                }
                 if is_holdable && rollout.holds_commands() {
                     rollout.bulk.resumed_index = position.index;
                 }
@@ -121,6 +131,33 @@ impl Catalog {
         }
         events.push(Event::RolloutChanged);
         Ok(Outcome::Rollout(rollout))
+    }
+
+    /// The family is found here, and not by the proposer, so that no concurrent retry escapes.
+    fn roll_back(
+        &mut self,
+        target: &Rollout,
+        request: &RollbackRequest,
+        (position, at): (LogPosition, Timestamp),
+        events: &mut Vec<Event>,
+    ) -> Result<Outcome, Rejection> {
+        let plan =
+            RolloutLinks::new(self.rollouts_of(&target.registry)).plan_rollback(target, request, at)?;
+        let rollback = match plan {
+            RollbackPlan::Existing(existing) => return Ok(Outcome::Rollout(existing)),
+            RollbackPlan::New(new) => Arc::new(Rollout { created_index: position.index, ..*new }),
+        };
+        for name in &rollback.references {
+            let mut member = Rollout::clone(self.require_rollout(&target.registry, name)?);
+            if !member.state.is_finished() {
+                self.end_rollout(&mut member, RolloutState::Canceled, at, events);
+            }
+            member.rolled_back_by = Some(rollback.name.clone());
+            self.put_rollout(&Arc::new(member));
+        }
+        self.put_rollout(&rollback);
+        events.push(Event::RolloutChanged);
+        Ok(Outcome::Rollout(rollback))
     }
 
     /// Freezes the records, and cancels the commands that started devices have not acknowledged.
@@ -193,25 +230,33 @@ impl Catalog {
     }
 
     /// Removes the records that unfinished rollouts have of a deleted device, when its ID is used again. The new device
-    /// is then pending like any other, and the deleted one keeps its place in the wave.
+    /// is then pending like any other, and the deleted one keeps its place in the wave. A bulk patch takes no
+    /// new device, so it only marks the record, which a rollback then ignores.
     pub(in crate::domain::catalog) fn forget_predecessor(&mut self, device: &Device) {
         if !self.has(Gate::REUSED_DEVICE_IDS) || !self.has_unfinished_rollout(&device.registry_id) {
             return;
         }
         let open = self.rollouts_of(&device.registry_id).iter().filter(|it| !it.state.is_finished());
-        let stale = open.filter(|it| !it.spec.bulk && it.records.stored(&device.id).is_some());
+        let stale = open
+            .filter(|it| !it.spec.bulk || self.has(Gate::ROLLBACKS) && it.is_reversible())
+            .filter(|it| it.records.stored(&device.id).is_some());
         for mut rollout in stale.map(|it| Rollout::clone(it)).collect::<Vec<_>>() {
-            let fills_wave = rollout.records.get(&device.id).is_some_and(|it| !it.status.is_skipped());
-            rollout.kept_places += u64::from(fills_wave && self.has(Gate::KEPT_WAVE_PLACES));
-            rollout.remove_record(&device.id);
+            let record = rollout.records.get(&device.id).copied();
+            if let Some(record) = record.filter(|_| rollout.spec.bulk) {
+                rollout.put_record(&device.id, RolloutRecord { start_index: 0, ..record });
+            } else {
+                let fills_wave = record.is_some_and(|it| !it.status.is_skipped());
+                rollout.kept_places += u64::from(fills_wave && self.has(Gate::KEPT_WAVE_PLACES));
+                rollout.remove_record(&device.id);
+            }
             self.put_rollout(&Arc::new(rollout));
         }
     }
 
-    /// Pauses the running rollouts of a restored backup, because devices may have changed since the backup was taken.
+    /// Pauses the rollouts of a restored backup, because devices may have changed since the backup was taken.
     pub(in crate::domain::catalog) fn with_rollouts_paused(mut self) -> Self {
-        let running = self.unfinished_rollouts().filter(|it| it.state == RolloutState::Running);
-        for rollout in running.cloned().collect::<Vec<_>>() {
+        let affected = self.unfinished_rollouts().filter(|it| it.state.is_paused_by_restoring());
+        for rollout in affected.cloned().collect::<Vec<_>>() {
             self.put_rollout(&Arc::new(Rollout {
                 state: RolloutState::PausedByRestore,
                 ..Rollout::clone(&rollout)
@@ -250,6 +295,20 @@ impl Catalog {
 }
 
 impl Rollout {
+    /// Checks that resuming would not approve a wave.
+    ///
+    /// # Errors
+    /// [`Rejection::WaveNotApproved`].
+    pub fn check_no_approval_needed(&self) -> Result<(), Rejection> {
+        if self.state == RolloutState::PausedForApproval {
+            return Err(Rejection::WaveNotApproved {
+                name: self.name.clone(),
+                wave: u32::from(self.wave) + 2,
+            });
+        }
+        Ok(())
+    }
+
     /// Whether approving `wave`, from 0, opens that wave. `false` if it is open already, as after a repeated request.
     ///
     /// # Errors

@@ -23,13 +23,13 @@ const FINISHED_KEPT: usize = 100;
 const ARCHIVED_KEPT: usize = 1000;
 
 impl Catalog {
-    /// The finished rollouts of a registry that no unfinished one needs, oldest first.
+    /// The finished rollouts of a registry that no other one needs, oldest first.
     fn discardable_rollouts(&self, registry: &RegistryId) -> Vec<&Arc<Rollout>> {
         let all = self.rollouts.of(registry);
         let unfinished = all.iter().filter(|it| !it.state.is_finished());
         let referenced: BTreeSet<_> = unfinished.flat_map(|it| &it.references).collect();
         let (mut older_patches, mut found) = (Vec::<&Rollout>::new(), Vec::new());
-        for rollout in all {
+        for (position, rollout) in all.iter().enumerate() {
             if !rollout.state.is_finished() {
                 if self.has(Gate::ROLLOUT_ARCHIVE)
                     && matches!(rollout.spec.payload, RolloutPayload::Patch { .. })
@@ -40,10 +40,18 @@ impl Catalog {
             }
             // An older patch leaves out the devices that have a record here. Without the records, it would undo this.
             let overrides = |older: &&Rollout| {
-                older.spec.has_target_of(&rollout.spec) && !rollout.independent_of.contains(&older.id)
+                older.spec.has_target_of(&rollout.spec)
+                    && !rollout.independent_of.contains(&older.id)
+                    && !rollout.is_rollback
+            };
+            // Without the records of a retry, a rollback of the original would miss devices.
+            let is_retry = || {
+                self.has(Gate::ROLLBACKS)
+                    && !rollout.references.is_empty()
+                    && all[..position].iter().any(|it| it.records.is_complete() && rollout.continues(it))
             };
             let is_needed = referenced.contains(&rollout.name)
-                || rollout.records.count() > 0 && older_patches.iter().any(overrides);
+                || rollout.records.count() > 0 && (older_patches.iter().any(overrides) || is_retry());
             if !is_needed {
                 found.push(rollout);
             }

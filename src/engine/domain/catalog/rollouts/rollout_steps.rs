@@ -47,8 +47,11 @@ impl Catalog {
                     override_active_device(rollout, &device, &by, is_whole, at);
                 }
                 RolloutStep::Start(device, start) if self.may_start(rollout, &device, &start) => {
-                    let growth = rollout.records.stored_count() - stored_records + 1;
-                    if self.make_room_for_records(&rollout.registry, growth) {
+                    let values =
+                        start.previous().map_or(0, |it| rollout.records.previous_values.growth_for(it));
+                    let growth = (rollout.records.stored_count() + 1 + values).saturating_sub(stored_records);
+                    // A rollback adds at most as many records as its family has, and must not wait for room.
+                    if rollout.is_rollback || self.make_room_for_records(&rollout.registry, growth) {
                         self.start_device(rollout, &device, start, (position, at), events);
                         receivers.extend(self.queues_commands(rollout).then_some(device));
                     } else if is_running {
@@ -146,7 +149,12 @@ impl Catalog {
             rollout.pending.devices = rollout.pending.devices.saturating_sub(1);
             return;
         }
+        let (stores_config, previous) = (start.config().is_some(), start.previous().cloned());
         let status = match self.make_change(rollout, device, start, (position, at), events) {
+            Ok(status) if stores_config => {
+                record.command = CommandId(rollout.records.previous_values.add(previous));
+                status
+            }
             Ok(status) => status,
             Err(Rejection::TooMany {
                 limit: Limit::CommandsPerDevice | Limit::PermanentTopicsPerEntity,
@@ -197,13 +205,13 @@ impl Catalog {
                 self.accept_command(device, &Arc::new(command), Some(rollout), events)?;
                 return Ok(RolloutStatus::Started);
             }
-            (RolloutPayload::Patch { part, .. }, DeviceStart::Patch { config, version }) => {
+            (RolloutPayload::Patch { part, .. }, DeviceStart::Patch { config, version, .. }) => {
                 let status = if spec.immediate { RolloutStatus::Succeeded } else { RolloutStatus::Started };
                 (part, config, version, status)
             }
             (
                 RolloutPayload::Patch { part, .. },
-                DeviceStart::Unchanged { config: Some(config), version },
+                DeviceStart::Unchanged { config: Some(config), version, .. },
             ) => (part, config, version, RolloutStatus::Unchanged),
             (_, DeviceStart::Unchanged { config: None, .. }) => return Ok(RolloutStatus::Unchanged),
             (_, DeviceStart::Overridden { is_whole: true, .. }) => return Ok(RolloutStatus::Overridden),

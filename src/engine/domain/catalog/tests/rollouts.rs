@@ -35,7 +35,10 @@ fn create(rollout: Rollout) -> Command {
 }
 
 fn patch(device: &str) -> RolloutStep {
-    RolloutStep::Start(DeviceId::new(device), DeviceStart::Patch { config: "{}".into(), version: 0 })
+    RolloutStep::Start(
+        DeviceId::new(device),
+        DeviceStart::Patch { config: "{}".into(), version: 0, previous: None },
+    )
 }
 
 fn send(device: &str) -> RolloutStep {
@@ -43,7 +46,10 @@ fn send(device: &str) -> RolloutStep {
 }
 
 fn skip(device: &str) -> RolloutStep {
-    RolloutStep::Start(DeviceId::new(device), DeviceStart::Unchanged { config: None, version: 0 })
+    RolloutStep::Start(
+        DeviceId::new(device),
+        DeviceStart::Unchanged { config: None, version: 0, previous: None },
+    )
 }
 
 fn finish(device: &str, to: RolloutStatus) -> RolloutStep {
@@ -146,9 +152,22 @@ fn failures_stop_the_same_batch_and_must_be_accepted() {
     assert_eq!(fixture.steps([failed("e3")]).state, RolloutState::PausedForFailures);
 }
 
+/// A maintenance window that ran `resume` from cron approved a wave of firmware.
 #[test]
-fn only_resuming_a_pause_for_approval_opens_the_next_wave() {
+fn resuming_approves_no_wave() {
     let mut fixture = Fixture::with_rollout(patch_spec("1 pause 100%"));
+    fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded), RolloutStep::Advance { wave: 0 }]);
+    fixture.act("a", RolloutAction::Pause).unwrap();
+    for accept_failures in [false, true] {
+        let rejection = fixture.act("a", RolloutAction::Resume { accept_failures }).unwrap_err();
+        assert_eq!(rejection, Rejection::WaveNotApproved { name: "a".into(), wave: 2 });
+    }
+    assert_eq!(fixture.act("a", RolloutAction::Approve { wave: 1 }).unwrap().wave, 1);
+}
+
+#[test]
+fn in_format_11_resuming_a_pause_for_approval_opens_the_next_wave() {
+    let mut fixture = Fixture::with_rollout(patch_spec("1 pause 100%")).in_format(11);
     let resume = || RolloutAction::Resume { accept_failures: false };
     fixture.steps([patch("e0"), finish("e0", RolloutStatus::Succeeded)]);
     fixture.act("a", RolloutAction::Pause).unwrap();
@@ -400,6 +419,6 @@ fn a_wave_needs_approval_if_all_its_devices_were_removed() {
     assert_eq!(after_first_wave(RolloutStatus::Succeeded).0.wave, 1);
     let (rollout, mut fixture) = after_first_wave(RolloutStatus::Removed);
     assert_eq!((rollout.state, rollout.wave), (RolloutState::PausedForApproval, 0));
-    fixture.act("a", RolloutAction::Resume { accept_failures: false }).unwrap();
+    fixture.act("a", RolloutAction::Approve { wave: 1 }).unwrap();
     assert_eq!(fixture.steps([RolloutStep::Advance { wave: 1 }]).wave, 2, "an empty wave needs no approval");
 }

@@ -94,8 +94,8 @@ impl Generator {
         let version = config.map_or(0, |it| it.index);
         match self.below(8) {
             0 => DeviceStart::Unpatchable,
-            1 => DeviceStart::Unchanged { config: None, version },
-            _ => DeviceStart::Patch { config: r#"{"v":2}"#.into(), version },
+            1 => DeviceStart::Unchanged { config: None, version, previous: None },
+            _ => DeviceStart::Patch { config: r#"{"v":2}"#.into(), version, previous: None },
         }
     }
 }
