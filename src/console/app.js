@@ -5,7 +5,7 @@
 // `router` (addresses), `parts/` (what pages share), `pages/` (one for each entry of the navigation).
 
 import { events, keptToken } from './api.js';
-import { caller, callerIdentity, signIn } from './caller.js';
+import { caller, callerIdentity, maySeeFleet, signIn } from './caller.js';
 import { setPageError } from './freshness.js';
 import { t } from './i18n.js';
 import { KINDS, pathOf } from './kinds.js';
@@ -114,7 +114,7 @@ function searchByKey(event) {
   if (event.key !== '/' || isCommand || isElsewhere) return;
   event.preventDefault();
   const own = document.querySelector('main input[type=search]:not([hidden])');
-  (own ?? document.querySelector('[role=search] input')).focus();
+  (own ?? document.querySelector('[role=search] input'))?.focus();
 }
 
 useTheme();
@@ -125,4 +125,5 @@ addEventListener('unhandledrejection', ({ reason }) => reason?.name === 'AbortEr
 const { main, showCaller } = frame(shell);
 events.addEventListener('refused', enterAgain);
 document.addEventListener('keydown', searchByKey);
-await start(PAGES, main);
+if (!maySeeFleet() && !location.hash.startsWith('#/audit')) history.replaceState(null, '', '#/audit');
+await start(maySeeFleet() ? PAGES : { '': audit, audit }, main);

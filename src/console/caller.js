@@ -16,15 +16,15 @@ export let mqttsPort = 8883;
 export let clusterName = '';
 
 /** The global role, and the role in one folder. Without `folderId`, the roles in all folders. */
-function rolesOf({ role, grants }, folderId) {
+function rolesOf({ role, additionalRoles = [], grants }, folderId) {
   const applicable = grants.filter((grant) => !folderId || grant.folderId === folderId);
-  return [role, ...applicable.map((grant) => grant.role)];
+  return [role, ...additionalRoles, ...applicable.map((grant) => grant.role)];
 }
 
 /** Takes a token if the server knows it and it may read. */
 export async function signIn(secret) {
   const { token, mqttsPort: port, clusterName: name = '' } = await callerOf(secret);
-  if (!rolesOf(token).some((role) => ORDER.includes(role)))
+  if (!rolesOf(token).some((role) => ORDER.includes(role) || role === 'AUDIT_READER'))
     throw new ApiError(400, { message: t('sign_in.no_reader') });
   caller = token;
   mqttsPort = port || mqttsPort;
@@ -116,3 +116,9 @@ export const mayEndSessions = (spaceId) => has('ADMIN', folderOf(spaceId));
 /** What belongs to no folder is only for roles that hold everywhere: nodes, and clients that nobody knows. */
 export const maySeeCluster = () => ORDER.includes(caller.role);
 export const mayAdminister = () => caller.role === 'ADMIN';
+export const mayReadAudit = () => mayAdminister() || rolesOf(caller).includes('AUDIT_READER');
+/**
+ * False for a caller who may only read the audit log.
+ * @param {string} [folderId]
+ */
+export const maySeeFleet = (folderId) => has('VIEWER', folderId);

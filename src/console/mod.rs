@@ -166,6 +166,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/silent_after.js"
     "parts/silent_label.js"
     "parts/stream.js"
+    "parts/support_commands.js"
     "parts/table.js"
     "parts/topic_settings.js"
     "parts/traffic.js"

@@ -16,7 +16,7 @@ import { table } from '../parts/table.js';
 const EVERY_S = 15;
 const DAY_S = 86400;
 const LIFETIMES_DAYS = [1, 7, 30, 90, 365];
-const ROLES = ['VIEWER', 'READER', 'OPERATOR', 'EDITOR', 'ADMIN', 'AUDITOR', 'DEVICE_WRITER', 'REGISTRY_WRITER'];
+const ROLES = 'VIEWER READER SUPPORT OPERATOR EDITOR ADMIN AUDITOR AUDIT_READER DEVICE_WRITER REGISTRY_WRITER'.split(' ');
 
 const listTokens = (signal) => getAll('/rookery/v1/tokens', 'tokens', {}, signal);
 const revokeToken = (id) => change('DELETE', `/rookery/v1/tokens/${encodeURIComponent(id)}`);

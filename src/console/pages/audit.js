@@ -1,7 +1,7 @@
 // Who has changed what. The records of one call, such as those of `rookery apply`, are one row.
 
 import { get } from '../api.js';
-import { folderText } from '../caller.js';
+import { folderText, maySeeFleet } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { when, zone } from '../format.js';
 import { t } from '../i18n.js';
@@ -29,6 +29,8 @@ import { link, note } from '../router.js';
  * @property {string} requestId
  * @property {string} address
  * @property {string} error
+ * @property {string} detail
+ * @property {boolean} read
  * @property {number} code
  * @property {number} leftOut
  */
@@ -37,8 +39,6 @@ import { link, note } from '../router.js';
 
 const [ROWS, READ_MAX, READS_MAX, FOLDED_SHOWN] = [50, 1000, 200, 10];
 const FILTERS = ['subjectId', 'resourceId', 'eventType', 'since', 'until', 'failed', 'looks', 'requestId'];
-// Every page of a device leaves some of these.
-const LOOK = /MessageService\.(ReadStored|Follow)$/;
 const START = { token: '', skip: 0 };
 
 /** @param {{query: URLSearchParams, signal: AbortSignal, kept: {trail?: Place[]}}} page */
@@ -119,18 +119,19 @@ async function* readPage(wanted, { token, skip }, signal) {
     Date.parse(time) ? new Date(time).toISOString() : '',
   );
   const filters = { ...wanted, looks: '', since, until, eventType: wanted.eventType.trim().split(' ')[0] };
-  const hidesLooks = !wanted.looks && !wanted.eventType && !wanted.requestId;
+  // Every page of a device leaves some reads.
+  const withoutReads = !wanted.looks && !wanted.eventType && !wanted.requestId;
   /** @type {Map<unknown, Call>} */
   const calls = new Map();
   for (let reads = 1; ; reads += 1) {
     const limit = reads === 1 ? Math.min(skip + ROWS, READ_MAX) : READ_MAX;
     /** @type {{records: Entry[], nextPageToken: string, silentNodes: string[]}} */
-    const answer = await get('/rookery/v1/auditRecords', { ...filters, limit, pageToken: token }, signal);
+    const answer = await get('/rookery/v1/auditRecords', { ...filters, withoutReads, limit, pageToken: token }, signal);
     /** @type {(next?: Place) => Found} */
     const found = (next) => ({ calls: [...calls.values()], next, silentNodes: answer.silentNodes });
     let last;
     for (const [at, record] of answer.records.entries()) {
-      if (at < skip || (hidesLooks && !record.code && LOOK.test(record.eventType))) continue;
+      if (at < skip) continue;
       if (!isDeed(record.eventType, wanted.eventType)) continue;
       const key = record.requestId && !wanted.requestId ? `${record.subjectId} ${record.requestId}` : record;
       if (!calls.has(key) && calls.size === ROWS) return found({ token, skip: at });
@@ -180,7 +181,8 @@ const remark = (...parts) => parts.some(Boolean) && make('p.hint', parts.filter(
  * What a record is about; with a link if there is a page for it.
  * @param {Entry} record
  */
-function resource({ eventType, resourceId, resourceName }) {
+function resource({ eventType, resourceId, resourceName, folderId }) {
+  if (!maySeeFleet(folderId)) return make('code', { title: resourceId }, resourceName || resourceId);
   const words = deed(eventType).replace(/ (command|twin)$/, ' device');
   const kind = Object.keys(KINDS).find((each) => words.includes(each));
   const id = make('code', { title: resourceId }, resourceName || nameText(resourceId));
@@ -204,16 +206,16 @@ const actionCell = ({ deeds, count }) =>
 /** @param {Call} call */
 function resourceCell(call) {
   const { first, count } = call;
-  const [{ resourceId, resourceName, folderId }] = first;
-  const scope = remark(resourceName && resourceName !== resourceId && resourceId, folderText(folderId));
+  const [{ resourceId, resourceName, folderId, detail, read }] = first;
+  const scope = remark(resourceName && resourceName !== resourceId && resourceId, folderText(folderId), detail);
   if (count === 1) return (resourceId || scope) && make('div', resourceId && resource(first[0]), scope);
   const all = link('audit', { requestId: first[0].requestId });
   return make(
     'details',
     { open: call.isOpen, ontoggle: (/** @type {ToggleEvent} */ event) => (call.isOpen = event.newState === 'open') },
-    make('summary', t('audit.folded', { n: count })),
+    make('summary', t(read ? 'audit.folded_reads' : 'audit.folded', { n: count })),
     first.map((record) =>
-      make('p', deed(record.eventType), ' ', resource(record), record.error && `: ${record.error}`),
+      make('p', deed(record.eventType), ' ', resource(record), ' ', record.detail, record.error && `: ${record.error}`),
     ),
     count > first.length && make('a.link', { href: all }, t('audit.show_all', { n: count })),
   );

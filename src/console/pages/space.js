@@ -24,6 +24,7 @@ import { rules } from '../parts/rules.js';
 import { sessionsCard } from '../parts/session_rows.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
 import { silentAfterCard } from '../parts/silent_after.js';
+import { supportCommandsCard } from '../parts/support_commands.js';
 import { facts } from '../parts/table.js';
 import { topicSettingsCard } from '../parts/topic_settings.js';
 import { link, show } from '../router.js';
@@ -44,6 +45,7 @@ export async function spacePage(kind, { id, signal }) {
   });
   const isRegistry = kind === 'registry';
   const ofRegistry = [silentAfterCard, mailboxSettings, refusedPublish, topicSettingsCard, expiredCertificatesCard];
+  ofRegistry.push(supportCommandsCard);
   const cards = (path, builders) => section(settingCards(path, builders, id, signal));
   const settingsPath = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
   const [access, log, special, persistent, settings, counts, authorities, clients] = await Promise.all([

@@ -2,7 +2,7 @@
 
 import { change, changeOnce, get } from '../api.js';
 import { decoded, encodedText, textOf } from '../bytes.js';
-import { mayOperate } from '../caller.js';
+import { mayAssist } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, duration, when } from '../format.js';
 import { knows, pieces, t } from '../i18n.js';
@@ -14,6 +14,7 @@ import { failure } from './notice.js';
 import { preview } from './payload.js';
 import { keepingFocus, poll } from './poll.js';
 import { rolloutWarning } from './rollouts.js';
+import { allowedCommands, isAllowed, subtopicField } from './support_commands.js';
 
 /**
  * @typedef {object} Command
@@ -31,6 +32,7 @@ import { rolloutWarning } from './rollouts.js';
  * @property {number} replyBytes
  * @property {number} payloadBytes
  * @property {boolean} call
+ * @property {string} outcome
  * @property {string} replacedBy
  * @property {string} subtopic
  * @property {string} key
@@ -47,23 +49,28 @@ const TONES = new Map([
   ['succeeded', '.good'],
   ['failed', '.bad'],
   ['expired', '.bad'],
+  ['not-sent', '.bad'],
+  ['unknown', '.warn'],
 ]);
 
 /** @param {string} id of the device */
 export const commandsOf = (id) => `/rookery/v1/devices/${encodeURIComponent(id)}/commands`;
 
-/** The fields of a form for a command. */
-export function commandFields() {
+/**
+ * The fields of a form for a command.
+ * @param {import('./support_commands.js').Allowed} [allowed]
+ */
+export function commandFields(allowed) {
   const deadlines = DEADLINES_S.map((seconds) => [seconds, duration(seconds)]);
   const attempts = [[0, t('command.attempts_unlimited')], ...ATTEMPTS.map((count) => [count, String(count)])];
   return [
     field({ label: t('payload'), name: 'payload', control: make('textarea', { rows: '4', spellcheck: 'false' }) }),
     make(
       'div.amounts',
-      field({ label: t('command.subtopic'), name: 'subtopic', hint: t('command.subtopic_hint') }),
+      subtopicField(allowed),
       field({ label: t('command.deadline'), name: 'expiresInS', control: choice(deadlines, 3600) }),
     ),
-    field({ label: t('command.key'), name: 'key', hint: t('command.key_hint'), maxlength: '128' }),
+    !allowed && field({ label: t('command.key'), name: 'key', hint: t('command.key_hint'), maxlength: '128' }),
     field({
       label: t('command.attempts'),
       name: 'maxAttempts',
@@ -96,6 +103,7 @@ export async function commandsCard({ id, registryId }, signal) {
   const [list, trouble] = [make('div'), make('div')];
   const heading = make('h2', { tabindex: '-1' }, t('commands'));
   let [shown, showsAll, reads] = ['', false, 0];
+  const allowed = await allowedCommands(registryId, signal);
   const read = async () => {
     const mine = ++reads;
     /** @type {{commands: Command[]}} */
@@ -103,7 +111,7 @@ export async function commandsCard({ id, registryId }, signal) {
     const text = JSON.stringify([commands, showsAll]);
     if (mine !== reads || text === shown) return;
     shown = text;
-    const rows = commands.slice(0, showsAll ? undefined : SHOWN).map((command) => row(command, cancel));
+    const rows = commands.slice(0, showsAll ? undefined : SHOWN).map((command) => row(command, allowed, cancel));
     const more = t(showsAll ? 'commands.fewer' : 'commands.all', { n: commands.length });
     const hadFocus = list.contains(document.activeElement);
     keepingFocus(() =>
@@ -136,9 +144,11 @@ export async function commandsCard({ id, registryId }, signal) {
   const build = (close) => {
     /** @param {Record<string, string>} values */
     const act = (values) => store(commandRequest(values)).then(close);
-    return form({ action: t('command.submit'), cancel: close, act }, commandFields());
+    return form({ action: t('command.submit'), cancel: close, act }, commandFields(allowed));
   };
-  const openCall = () => openCallDialog(commandsOf(id), (call) => make('ol.rows.commands', row(call, cancel)), store);
+  /** @param {Command} call */
+  const describe = (call) => make('ol.rows.commands', row(call, allowed, cancel));
+  const openCall = () => openCallDialog(commandsOf(id), describe, store, allowed);
   await read();
   poll(EVERY_S, signal, read);
   const send = make(
@@ -147,18 +157,24 @@ export async function commandsCard({ id, registryId }, signal) {
     t('command.send'),
   );
   const buttons = make('div.actions', make('button.button.small', { onclick: openCall }, t('call.title')), send);
-  return make('section.card', make('header.head', heading, mayOperate() && buttons), trouble, list);
+  const maySend = allowed?.length !== 0;
+  const hint = !maySend && mayAssist() && make('p.hint', t('support_commands.off'));
+  return make('section.card', make('header.head', heading, maySend && buttons), hint, trouble, list);
 }
 
 /**
  * @param {Command} command
+ * @param {import('./support_commands.js').Allowed} allowed
  * @param {(command: Command) => (event: MouseEvent) => void} cancel makes the click handler
  */
-function row(command, cancel) {
-  const { id, status, done, attempts, reply } = command;
+function row(command, allowed, cancel) {
+  const { id, done, attempts, reply, outcome } = command;
+  // An expired or canceled call may have been executed. The status of an answered one says whether it succeeded.
+  const status = outcome && outcome !== 'answered' ? outcome : command.status;
   const details = [
     when(command.createdTime),
     command.call && t('call.label'),
+    outcome === 'unknown' && t('call.may_have_run'),
     command.subtopic && make('code', `commands/${command.subtopic}`),
     command.key && t('command.with_key', { key: command.key }),
     command.deliveredTime && pieces('command.delivered_at', { time: when(command.deliveredTime) }),
@@ -185,7 +201,8 @@ function row(command, cancel) {
       command.failureReason && make('p.reply', { lang: 'en' }, command.failureReason),
       reply && make('p.reply', make('span.soft', t('command.reply')), ' ', make('code', replyText(reply))),
     ),
-    mayOperate() &&
+    isAllowed(allowed, command) &&
+      !command.call &&
       !done &&
       (status === 'waiting' || status === 'sent') &&
       make('button.button.small', { onclick: cancel(command), 'data-key': id }, t('command.cancel')),

@@ -7,13 +7,15 @@ import { t } from '../i18n.js';
 import { performing } from './action.js';
 import { openDialog } from './dialog.js';
 import { field, form } from './form.js';
+import { subtopicField } from './support_commands.js';
 
 /**
  * @param {string} path of the device's commands
  * @param {(command: any) => any} describe makes the view of a finished call
  * @param {(request: object) => Promise<void>} store sends a stored command instead
+ * @param {import('./support_commands.js').Allowed} allowed
  */
-export function openCallDialog(path, describe, store) {
+export function openCallDialog(path, describe, store, allowed) {
   /** @param {() => void} close */
   const build = (close) => {
     const outcome = make('div', { role: 'status' });
@@ -42,7 +44,7 @@ export function openCallDialog(path, describe, store) {
       { action: t('call.submit'), cancel: close, act },
       make('p.hint', t('call.hint')),
       field({ label: t('payload'), name: 'payload', control: make('textarea', { rows: '4', spellcheck: 'false' }) }),
-      field({ label: t('command.subtopic'), name: 'subtopic', hint: t('command.subtopic_hint') }),
+      subtopicField(allowed),
       make('label.check', make('input', { type: 'checkbox', name: 'expectReply', checked: true }), t('command.expect')),
       outcome,
     );

@@ -13,7 +13,7 @@ import { pairs } from './pairs.js';
 /** @typedef {{node: HTMLElement, read: () => Settings, locate: Locate}} Group */
 /** @typedef {Record<'registry' | 'broker', {id: string, name: string}[]>} Spaces */
 
-const ROLES = ['viewer', 'reader', 'operator', 'editor', 'admin', 'auditor', 'device-writer', 'registry-writer'];
+const ROLES = 'viewer reader support operator editor admin auditor audit-reader device-writer registry-writer'.split(' ');
 
 /** @param {string} key */
 const texts = (key) => ({ label: t(`identity.${key}`), hint: t(`identity.${key}_hint`) });

@@ -1,6 +1,14 @@
 // What stands around every page: the way to the others, who is signed in, language and theme.
 
-import { caller, clusterName, mayAdminister, mayReadMessagesInAnyFolder, maySeeCluster } from '../caller.js';
+import {
+  caller,
+  clusterName,
+  mayAdminister,
+  mayReadAudit,
+  mayReadMessagesInAnyFolder,
+  maySeeCluster,
+  maySeeFleet,
+} from '../caller.js';
 import { fill, make } from '../dom.js';
 import { LANGUAGES, choose, language, t } from '../i18n.js';
 import { go } from '../router.js';
@@ -28,6 +36,7 @@ const themeText = () => t(`theme.${document.documentElement.dataset.theme}`);
 
 /** The menu's groups, each with the pages that the caller may open. The first group has no heading. */
 function pages() {
+  if (!maySeeFleet()) return [['', [['audit', 'audit', true]]]];
   const groups = {
     '': [['', 'overview', true]],
     fleet: [
@@ -53,7 +62,7 @@ function pages() {
       ['certificates', 'certificates', true],
       ['access', 'access', mayAdminister()],
       ['identities', 'identities', mayAdminister()],
-      ['audit', 'audit', mayAdminister()],
+      ['audit', 'audit', mayReadAudit()],
     ],
     system: [
       ['cluster', 'cluster', maySeeCluster()],
@@ -120,7 +129,7 @@ export function frame(shell) {
   const name = make('p.cluster-name');
   shell.replaceChildren(
     make('a.skip', { href: '#main', onclick: skip }, t('skip')),
-    make('header', brand, name, searchBox(), menu, nav, who),
+    make('header', brand, name, maySeeFleet() && searchBox(), menu, nav, who),
     make('div.page', banner(), main),
   );
   let current = '';
