@@ -6,6 +6,7 @@ import http.client
 import json
 import ssl
 import urllib.parse
+import uuid
 
 from nodes import TOKEN
 from stage import HOST, PATIENCE_S, until
@@ -37,11 +38,12 @@ class Api:
         self.trouble = None
 
     def open(self, method, path, body=None, headers=None, **query):
-        """A `body` that is a text is sent as it is."""
+        """A `body` that is a text is sent as it is. A call to a device gets a new idempotency key by default."""
+        headers = ({"idempotency-key": uuid.uuid4().hex} if path.endswith(":call") else {}) | (headers or {})
         path = path if path.startswith("/") else f"{OWN}/{path}"
         path += f"?{urllib.parse.urlencode(query, quote_via=urllib.parse.quote)}" if query else ""
         body = json.dumps(body) if isinstance(body, dict) else body
-        self.connection.request(method, path, body and body.encode(), self.headers | (headers or {}))
+        self.connection.request(method, path, body and body.encode(), self.headers | headers)
         return self.connection.getresponse()
 
     def once(self, *request, **options):

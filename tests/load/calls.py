@@ -15,6 +15,7 @@ import ssl
 import statistics
 import sys
 import time
+import uuid
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -72,6 +73,7 @@ class RestCaller:
             self.streams = await asyncio.open_connection(HOST, self.node.ports["api"], ssl=trust)
         (reader, writer), body = self.streams, json.dumps(fields)
         head = f"{method} /rookery/v1/devices/{path} HTTP/1.1\r\nhost: {HOST}\r\nauthorization: Bearer {TOKEN}\r\n"
+        head += f"idempotency-key: {uuid.uuid4()}\r\n" if path.endswith(":call") else ""
         writer.write(f"{head}content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n{body}".encode())
         headers = (await reader.readuntil(b"\r\n\r\n")).lower()
         answer = await reader.readexactly(int(headers.partition(b"content-length:")[2].split()[0]))
@@ -105,7 +107,8 @@ class GrpcCaller:
 
     async def request(self, method: str, message: bytes) -> bytes:
         stub = self.channel.unary_unary(f"/rookery.devices.v1.{method}")
-        return bytes(await stub(message, metadata=[("authorization", f"Bearer {TOKEN}")]))
+        key = [("idempotency-key", str(uuid.uuid4()))] if method.endswith("/Call") else []
+        return bytes(await stub(message, metadata=[("authorization", f"Bearer {TOKEN}"), *key]))
 
     async def call(self, device: str) -> None:
         answer = await self.request("CommandService/Call", field(1, device.encode()) + field(4, PAYLOAD))

@@ -248,7 +248,7 @@ def roles_folders_and_audit(stage):
     fleet.control("pause", "ours")
     until(lambda: "plant/ours" in fleet.node.run("audit"), "the rollout is in the audit log")
     until(lambda: "RolloutService.Pause" in fleet.node.run("audit", "--format", "json"), "the pause is in the audit log")
-    assert "only-counted" not in fleet.node.run("audit"), "a dry run is recorded like a real start"
+    assert "only-counted" not in fleet.node.run("audit", "--reads=false"), "a dry run is recorded like a real start"
 
 
 def the_quota_pauses(stage):

@@ -24,7 +24,8 @@ def start(node, method, path, body=None):
     api = Api(node)
     # The session tickets of TLS 1.3 would make the socket readable before the response.
     api.get("devices/red-0/twin")
-    api.connection.request(method, f"{OWN}/{path}", body and json.dumps(body), api.headers)
+    headers = api.headers | {"idempotency-key": str(next(node.stage.numbers))}
+    api.connection.request(method, f"{OWN}/{path}", body and json.dumps(body), headers)
     return api.connection
 
 
