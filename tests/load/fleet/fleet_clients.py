@@ -75,6 +75,7 @@ class Wakes:
     rate: float = 0
     window: int = 500
     subscribes: bool = False
+    publishes: bool = True
     # The messages that a device waits for before it disconnects.
     expected: int = 0
     # Part of each state, so that a search can count the states of one series.
@@ -146,7 +147,8 @@ class Wakes:
             if kind == CONNACK and self.subscribes:
                 answer += subscribe("$me/device/#", "$me/registry/#")
             elif kind in (CONNACK, SUBACK):
-                answer += self.state()
+                answer += self.state() * self.publishes
+                wake.is_published = not self.publishes
             elif kind == PUBLISH:
                 wake.messages += 1
                 answer += puback(body)

@@ -14,6 +14,11 @@ from raw_mqtt import PUBLISH, SUBACK, puback, publish, subscribe
 MIB = 1 << 20
 COLUMNS = "{:<38}{:>7}{:>8}{:>7}{:>7}{:>21}  {}"
 HEADER = COLUMNS.format("", "s", "CPU s", "MiB", "peak", "live/queued/conn ms", "")
+SERIAL_WORK = {
+    "route misses": ("route_misses_total", 1),
+    "us of apply": ("catalog_apply_milliseconds_total", 1000),
+    "us of partitions": ("partitions_busy_milliseconds_total", 1000),
+}
 
 
 class Bystander(threading.Thread):
@@ -73,6 +78,19 @@ class Row:
     seconds: float = 0
     cpu_s: float = 0
     waits_s: dict[str, float] = field(default_factory=dict)
+
+
+@contextlib.contextmanager
+def serial_work(cluster: Cluster, row: Row) -> Iterator[dict[str, float]]:
+    """Notes the route misses and the busy times for each operation of a row. Returns them once the work has ended."""
+    before = {title: cluster.total(metric) for title, (metric, _) in SERIAL_WORK.items()}
+    figures: dict[str, float] = {}
+    yield figures
+    for title, (metric, factor) in SERIAL_WORK.items():
+        # Releases before 0.12.0 lack the busy times.
+        if after := cluster.total(metric):
+            figures[title] = (after - before[title]) * factor / row.count
+            row.notes.append(f"{figures[title]:.2f} {title}")
 
 
 @contextlib.contextmanager

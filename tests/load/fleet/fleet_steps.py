@@ -1,6 +1,7 @@
 """The operations to measure. Each checks its result, and fails if anything that was acknowledged is missing."""
 
 import base64
+import contextlib
 import hashlib
 import json
 import random
@@ -16,13 +17,16 @@ from typing import Any
 from fleet_certificates import FleetCertificates
 from fleet_clients import PASSWORD, Client, Wakes, device_id
 from fleet_data import SavedData
-from fleet_meter import MIB, Row, measured
+from fleet_meter import MIB, Row, measured, serial_work
 from fleet_nodes import Cluster, Node, wait_for
+from fleet_publishers import Publishers
 from raw_mqtt import PUBACK, publish
 
 CONFIG = b'{"interval":900,"tariff":"night-1","limits":{"amperes":63}}'
 PACED_RATE, PACED_SECONDS = 500, 20
 QUIET_RATE, QUIET_SECONDS = 20, 30
+# A link caches the routes of 16,384 topics.
+PUBLISHERS, PUBLISH_RATE, WAKES_BESIDE_RATE = 8_000, 1_000, 100
 # A device that has slept for over 30 s takes part in the group commit.
 ASLEEP_S = 35
 CYCLE_WAKES = "wakes between two snapshots"
@@ -161,7 +165,7 @@ class Fleet:
         cluster, first, count = self.cluster, self.cluster.nodes[0], min(rate * seconds, self.devices // 4)
         self.let_sleep(count)
         before, snapshots = first.metric("raft_applied_index"), [node.snapshot_files() for node in cluster.nodes]
-        with measured(cluster, title, has_bystanders=False) as row:
+        with measured(cluster, title, has_bystanders=False) as row, serial_work(cluster, row):
             self.wake(row, count, rate, **options)
             entries = (first.metric("raft_applied_index") - before) / count
             row.notes.append(f"{entries:.2f} log entries per wake")
@@ -251,12 +255,38 @@ def snapshot_under_load(fleet: Fleet) -> None:
 def rates(fleet: Fleet) -> None:
     fleet.idle("idle")
     fleet.paced("500 a second, subscribing", subscribes=True, expected=1)
-    with measured(fleet.cluster, "wakes, 500 at a time") as row:
+    with measured(fleet.cluster, "wakes, 500 at a time") as row, serial_work(fleet.cluster, row):
         first = fleet.cluster.nodes[0]
         before = first.thread_cpu_us()
         fleet.wake(row, fleet.devices // 10)
         busiest = (first.thread_cpu_us() - before).most_common(6)
         row.notes.append("threads of n1: " + ", ".join(f"{name} {cpu_us / row.count:.0f} us" for name, cpu_us in busiest))
+
+
+def connected(fleet: Fleet, title: str, kind: str, backend_filter: str, wake_rate: int) -> Iterator[None]:
+    """Connected devices publish to a backend, which is persistent if it shares its subscription."""
+    cluster, count = fleet.cluster, min(PUBLISHERS, fleet.devices // 4)
+    rate, ports = PUBLISH_RATE * count // PUBLISHERS + 1, [node.ports["mqtt"] for node in cluster.running()]
+    for _ in range(fleet.rounds):
+        with contextlib.closing(Publishers(ports, count, kind, backend_filter, backend_filter.startswith("$share/"))) as publishers:
+            with publishers.publishing(count, PUBLISH_RATE):
+                pass
+            with measured(cluster, title, has_bystanders=False) as row, serial_work(cluster, row) as figures:
+                with publishers.publishing(rate * PACED_SECONDS, rate):
+                    if wake_rate:
+                        fleet.wake(row, min(wake_rate * PACED_SECONDS, fleet.devices), wake_rate, publishes=False)
+                row.count = rate * PACED_SECONDS
+        for figure, value in (figures | {"CPU us": row.cpu_s / row.count * 1e6}).items():
+            fleet.record(f"{title}, {figure}", value)
+        yield
+
+
+def events(fleet: Fleet) -> Iterator[None]:
+    return connected(fleet, "events beside 100 wakes a second", "events", "$devices/+/events", WAKES_BESIDE_RATE)
+
+
+def states(fleet: Fleet) -> Iterator[None]:
+    return connected(fleet, "states to a shared subscription", "state", "$share/readers/$devices/+/state", 0)
 
 
 def status(fleet: Fleet) -> None:
@@ -410,4 +440,7 @@ def delete(fleet: Fleet) -> None:
 
 # A step that yields lets the other binary take its turn there.
 Step = Callable[[Fleet], Iterator[None] | None]
-CLUSTER_STEPS: tuple[Step, ...] = (crash, wakes, rates, status, rollout, bulk, waiting, restart, verify, files, delete)
+CLUSTER_STEPS: tuple[Step, ...] = (
+    *(crash, wakes, rates, events, states, status, rollout),
+    *(bulk, waiting, restart, verify, files, delete),
+)
