@@ -97,7 +97,10 @@ cases!(silent_after { through_the_api, restart_and_restore, the_previous_cli_kee
 
 cases!(mailbox { by_mqtt_and_api, what_passes_as_before, full });
 
-cases!(wakes { an_idle_queue_costs_no_commit_and_misses_nothing });
+cases!(wakes {
+    an_idle_queue_costs_no_commit_and_misses_nothing,
+    a_reconnect_keeps_the_routes_of_other_devices
+});
 
 cases!(refusals {
     quota_disconnects_once,

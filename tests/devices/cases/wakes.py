@@ -1,11 +1,13 @@
-"""Devices that return to their persistent sessions after a long sleep."""
+"""Devices that return to their persistent sessions after a long sleep, and what that costs others."""
 
 import time
 
 from fleet_calls import Fleet
+from nodes import cluster
+from plant import REGISTRY
 from raw_client import RawClient
 from raw_mqtt import PUBACK, PUBLISH, PUBREC, packet
-from stage import same
+from stage import same, until
 
 # Longer than the pause after which a connection counts as a wake.
 SLEEP_S = 33
@@ -59,3 +61,37 @@ def an_idle_queue_costs_no_commit_and_misses_nothing(stage):
     returned = wake("d2", "leaves")
     receive_config(returned, b"first")
     receive_config(returned, b"second")
+
+
+def a_reconnect_keeps_the_routes_of_other_devices(stage):
+    """Any reconnect of a subscribing client invalidated all routes of its registry, on every node."""
+    nodes = cluster(stage, long_lease=True)
+    Fleet(stage, nodes[0])
+    meter = RawClient.connected(nodes[0], "d1")
+    backend = RawClient.connected(nodes[1], REGISTRY).subscribe("$devices/+/events").subscribe("$devices/+/state")
+
+    def total(metric):
+        return sum(node.metric(metric) for node in nodes)
+
+    def report():
+        for kind in ("events", "state"):
+            meter.publish(f"$me/device/{kind}", [kind])
+            same(backend.take(1), [kind])
+
+    report()
+    # The publisher's node has computed two routes, the link one, and at least two nodes one for the stored state.
+    assert total("route_misses_total") >= 5
+    misses = 0
+    for number in range(8):
+        sleeper = RawClient.connected(nodes[number % 3], "d2", client_id="sleeper", is_kept=number % 4 > 0)
+        # A new filter makes the SUBACK wait for all nodes. The backend's route to this device must then be new.
+        same(sleeper.try_subscribe("$me/device/commands", f"$me/device/commands/{number}", qos=0), [True, True])
+        backend.start_publish("$devices/d2/commands", str(number), 0, qos=0)
+        same(sleeper.take(1), [str(number)])
+        leave(sleeper)
+        before = total("route_misses_total")
+        report()
+        misses += total("route_misses_total") - before
+    # A hash collision may cause a miss.
+    assert misses < 8, misses
+    until(lambda: total("catalog_apply_milliseconds_total") and total("partitions_busy_milliseconds_total"), "both are counted")
