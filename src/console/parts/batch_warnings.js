@@ -8,7 +8,7 @@ import { download } from './download.js';
 import { rolloutLink } from './rollouts.js';
 
 /** @typedef {import('./device_export.js').Summary} Device */
-/** @typedef {{overwrittenBy?: string[], overtakes?: string[], viaGateway?: boolean, configs?: number}} Warned */
+/** @typedef {{overtakes?: string[], viaGateway?: boolean, configs?: number}} Warned */
 /** @typedef {{kind: string, rollout: string, devices: Device[]}} WarningGroup */
 
 const DEVICES_SHOWN = 20;
@@ -22,9 +22,8 @@ export class BatchWarnings {
    * @param {Device} device
    * @param {Warned} response
    */
-  add(device, { overwrittenBy = [], overtakes = [], viaGateway, configs }) {
+  add(device, { overtakes = [], viaGateway, configs }) {
     const byKind = {
-      overwritten: overwrittenBy,
       overtakes,
       via_gateway: viaGateway ? [''] : [],
       no_config: Number(configs) === 0 ? [''] : [],
@@ -51,7 +50,6 @@ export class BatchWarnings {
     return make(
       'div.stack.tight.batch',
       groups.map(groupNotice),
-      groups.some(({ kind }) => kind === 'overwritten') && make('p', t('batch.not_bulk')),
       isCut && make('p', make('button.link', { onclick: save }, t('batch.save_warnings'))),
     );
   }

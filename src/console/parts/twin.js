@@ -11,7 +11,6 @@ import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
 import { failure, say } from './notice.js';
 import { keepingFocus, poll } from './poll.js';
-import { rolloutWarning } from './rollouts.js';
 import { table } from './table.js';
 
 /** @typedef {import('../json.js').JsonObject} JsonObject */
@@ -107,11 +106,7 @@ export async function twinCard(device, signal) {
     },
   });
   const warning = make('div', { role: 'alert' });
-  /** @param {string[]} overwrittenBy */
-  const edited = (overwrittenBy) => {
-    fill(warning, rolloutWarning('rollout.overwrites', device.registryId, overwrittenBy));
-    return Promise.all([read(), findParts()]).catch(fail);
-  };
+  const edited = () => Promise.all([read(), findParts()]).catch(fail);
   const open = () => edit(device.id, part, edited).catch(fail);
   await Promise.all([read(), findParts()]);
   poll(EVERY_S, signal, read);
@@ -177,7 +172,7 @@ function rejectNewNull(before, patch) {
  * The whole config is edited, and only what differs is sent: others may change other keys meanwhile.
  * @param {string} id
  * @param {string} part
- * @param {(overwrittenBy: string[]) => Promise<unknown>} edited
+ * @param {() => Promise<unknown>} edited
  */
 async function edit(id, part, edited) {
   const twin = parse(await exchange('GET', pathOf(id), { query: { part } }));
@@ -202,11 +197,10 @@ async function edit(id, part, edited) {
         ['replace', true],
         ['ifVersion', twin.get('configVersion')],
       ];
-      const answer = patch.size || replaces ? await patchTwin(id, part, patch, replaces ? whole : []) : {};
-      const { overwrittenBy = [] } = answer;
+      if (patch.size || replaces) await patchTwin(id, part, patch, replaces ? whole : []);
       close();
-      if (!overwrittenBy.length) say(t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
-      await edited(overwrittenBy);
+      say(t(patch.size || replaces ? 'twin.saved' : 'twin.unchanged'));
+      await edited();
     };
     return form(
       { action: t('save'), cancel: close, act },
