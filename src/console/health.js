@@ -6,6 +6,9 @@ import { knows, t } from './i18n.js';
 const SERVING = ['leader', 'follower', 'learner'];
 const CERTIFICATE_SOON_MS = 30 * 24 * 3600 * 1000;
 
+/** The query of a periodic status request. A current hash would make every node hash its catalog each time. */
+export const POLLED_STATUS = { stateHashMaxAgeS: 60 };
+
 export const isServing = (node) => SERVING.includes(node.state);
 
 /** The state of a node in a word. */

@@ -5,7 +5,7 @@ import { mayAdminister } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { bytes, day, duration, number, rate, when } from '../format.js';
 import { isOutdated } from '../freshness.js';
-import { byName, isServing, spare, stateText, troubles } from '../health.js';
+import { POLLED_STATUS, byName, isServing, spare, stateText, troubles } from '../health.js';
 import { knows, t } from '../i18n.js';
 import { consequenceList } from '../parts/consequences.js';
 import { ask } from '../parts/dialog.js';
@@ -23,7 +23,7 @@ export async function cluster({ signal }) {
   const [summary, nodes] = [make('div', { 'aria-live': 'polite' }), make('div.nodes')];
   const queues = partitionCard();
   const read = async () => {
-    const status = await get('/rookery/v1/cluster', {}, signal);
+    const status = await get('/rookery/v1/cluster', POLLED_STATUS, signal);
     const used = await Promise.all(status.nodes.map((node) => resourcesOf(node, signal)));
     // What only counts up would have everything drawn anew each time.
     return {
@@ -61,7 +61,8 @@ export async function cluster({ signal }) {
 /** What a node uses, in words, or why it does not say. */
 async function resourcesOf({ name, state }, signal) {
   if (state === 'unreachable' || staleSince) return [];
-  const details = await get(`/rookery/v1/nodes/${encodeURIComponent(name)}`, {}, signal).catch((error) => error);
+  const path = `/rookery/v1/nodes/${encodeURIComponent(name)}`;
+  const details = await get(path, POLLED_STATUS, signal).catch((error) => error);
   if (details instanceof Error) return [[t('nav.usage'), details.message]];
   const { cpuCoresUsed, cpuCores, memoryBytes, diskFreeBytes: free, diskSizeBytes: size } = details;
   const percent = (part) => Math.round(100 * part);

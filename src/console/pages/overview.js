@@ -5,7 +5,7 @@ import { mayEdit, maySeeCluster } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { clock, number, rate, when } from '../format.js';
 import { freshness, isOutdated } from '../freshness.js';
-import { byName, flow, isServing, troubles } from '../health.js';
+import { POLLED_STATUS, byName, flow, isServing, troubles } from '../health.js';
 import { language, pieces, t } from '../i18n.js';
 import { loadSpaceFolders, pageOf } from '../kinds.js';
 import { ageNote } from '../parts/age.js';
@@ -91,7 +91,7 @@ async function counts(signal) {
 }
 
 async function state(signal) {
-  const cluster = maySeeCluster() ? get('/rookery/v1/cluster', {}, signal) : undefined;
+  const cluster = maySeeCluster() ? get('/rookery/v1/cluster', POLLED_STATUS, signal) : undefined;
   const [fleet, status] = await Promise.all([counts(signal), cluster]);
   return { fleet, status, at: performance.now() };
 }
