@@ -57,6 +57,7 @@ export async function devices({ query, signal }) {
   const editable = registries.filter(({ id }) => mayEdit(id));
   const preselected = () => (mayEdit(wanted.registryId) ? wanted.registryId : '');
   const create = () => newDevice({ registryId: preselected(), created: view.refresh });
+  const rollOut = () => newRollout(editable, view.rolloutScope());
   poll(REFRESH_S, signal, () => view.update());
   freshness.addEventListener('outdated', () => view.redraw(), { signal });
   events.addEventListener('stale', () => view.update(), { signal });
@@ -98,7 +99,7 @@ export async function devices({ query, signal }) {
         editable.length > 0 &&
           make('button.button', { onclick: () => importDevices(editable, preselected(), view.refresh) }, t('import')),
         editable.length > 0 &&
-          make('button.button', { onclick: () => newRollout(editable, view.rolloutScope()) }, t('rollout.new')),
+          make('button.button', { onclick: view.selection.verifiedFor(rollOut) }, t('rollout.new')),
         mayEdit() && make('button.button.primary', { onclick: create }, t('new_device')),
       ),
     ),
@@ -223,7 +224,8 @@ class List {
 
   constructor(wanted, place, count, signal) {
     Object.assign(this, { wanted, place, count, signal, reading: new AbortController() });
-    this.selection = mayEdit() ? new DeviceSelection((progress) => this.all(progress), this.refresh) : undefined;
+    const findAmong = (ids) => devicesById(ids, signal, this.conditions());
+    this.selection = mayEdit() ? new DeviceSelection((progress) => this.all(progress), findAmong, this.refresh) : undefined;
     // For narrow screens, where a table has no head.
     const options = Object.entries(ORDERS).flatMap(([order, key]) => [
       [`${order} `, `${t(key)} ↑`],

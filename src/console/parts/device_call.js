@@ -19,15 +19,19 @@ export function openCallDialog(path, describe, store, allowed) {
   /** @param {() => void} close */
   const build = (close) => {
     const outcome = make('div', { role: 'status' });
-    /** @param {Record<string, string>} values */
-    const act = async ({ payload, subtopic, expectReply }) => {
-      const request = { payload: encodedText(payload), subtopic: subtopic.trim() };
+    /** What the form has now. The user can edit it between a call and "Store as a command". */
+    const typed = () => {
+      const { payload, subtopic, expectReply } = node.elements;
+      return { payload: encodedText(payload.value), subtopic: subtopic.value.trim(), expectReply: expectReply.checked };
+    };
+    const act = async () => {
+      const { expectReply, ...request } = typed();
       fill(outcome, make('p.soft', t('call.waiting')));
       try {
         fill(outcome, describe(await changeOnce(`${path}:call`, { ...request, noReply: !expectReply })));
       } catch (error) {
         const trouble = make('div');
-        const storeInstead = () => store({ ...request, expectReply: Boolean(expectReply) }).then(close);
+        const storeInstead = () => store(typed()).then(close);
         if (error.reason === 'NOT_SENT') {
           const button = make('button.button', { onclick: performing(storeInstead, trouble) }, t('call.store'));
           const cause = make('p.warning', t(`call.not_sent.${error.metadata.cause}`));
@@ -40,7 +44,8 @@ export function openCallDialog(path, describe, store, allowed) {
         }
       }
     };
-    return form(
+    /** @type {HTMLFormElement & {elements: Record<string, HTMLInputElement>}} */
+    const node = form(
       { action: t('call.submit'), cancel: close, act },
       make('p.hint', t('call.hint')),
       field({ label: t('payload'), name: 'payload', control: make('textarea', { rows: '4', spellcheck: 'false' }) }),
@@ -48,6 +53,7 @@ export function openCallDialog(path, describe, store, allowed) {
       make('label.check', make('input', { type: 'checkbox', name: 'expectReply', checked: true }), t('command.expect')),
       outcome,
     );
+    return node;
   };
   openDialog(t('call.title'), build);
 }

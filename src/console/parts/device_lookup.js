@@ -1,6 +1,7 @@
 // Reads devices without a scan of the fleet, so that a page can repeat the request.
 
 import { get } from '../api.js';
+import { findDevices } from './device_search.js';
 
 /** @typedef {import('./device_export.js').Summary} Summary */
 
@@ -12,12 +13,14 @@ const IDS_MAX = 100;
  * Omits the devices that do not exist, or that the caller may not see.
  * @param {string[]} ids
  * @param {AbortSignal} [signal]
+ * @param {object} [conditions] of a search, which the devices must also match
  */
-export async function devicesById(ids, signal) {
+export async function devicesById(ids, signal, conditions = {}) {
   /** @type {Map<string, Summary>} */
   const found = new Map();
   for (let at = 0; at < ids.length; at += IDS_MAX) {
-    const { devices } = await get(PATH, { ids: ids.slice(at, at + IDS_MAX), pageSize: IDS_MAX }, signal);
+    const query = { ...conditions, ids: ids.slice(at, at + IDS_MAX), pageSize: IDS_MAX };
+    const { devices } = await findDevices(query, signal);
     for (const device of devices) found.set(device.id, device);
   }
   return found;

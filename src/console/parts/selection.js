@@ -1,10 +1,12 @@
 // Devices that somebody has ticked, on whichever page of the list, and what can be done with all of them.
+// A device stays selected only while it is on screen, or while the search still finds it on another page.
 
 import { change, changeOnce } from '../api.js';
 import { folderOf, mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
+import { performing } from './action.js';
 import { runBatch } from './batch.js';
 import { BatchWarnings } from './batch_warnings.js';
 import { commandFields, commandRequest, commandsOf } from './commands.js';
@@ -25,6 +27,9 @@ const NAMED = 5;
 
 /** @param {Device} device */
 const isEditable = ({ registryId }) => mayEdit(registryId);
+
+/** @param {Error} error */
+const sayFailure = (error) => error.name !== 'AbortError' && say(error.message);
 
 /** @type {(id: string, verb: string) => Promise<unknown>} */
 export const setAccess = (id, verb) => change('POST', `/rookery/v1/devices/${encodeURIComponent(id)}:${verb}`);
@@ -85,10 +90,12 @@ export class DeviceSelection {
 
   /**
    * @param {(progress: (count: number) => void) => Promise<Device[]>} findAll
-   * @param {() => void} refresh
+   * @param {(ids: string[]) => Promise<Map<string, Device>>} findAmong those of the devices that the search finds now
+   * @param {() => Promise<unknown>} refresh
    */
-  constructor(findAll, refresh) {
+  constructor(findAll, findAmong, refresh) {
     this.findAll = findAll;
+    this.findAmong = findAmong;
     this.refresh = refresh;
     this.page = make('input', {
       type: 'checkbox',
@@ -113,7 +120,36 @@ export class DeviceSelection {
       box.addEventListener('change', () => this.set([device], box.checked));
       this.boxes.set(device, box);
     }
-    this.draw();
+    this.set(devices.length >= total ? this.offScreen() : [], false);
+  }
+
+  offScreen() {
+    const shown = new Set([...this.boxes.keys()].map(({ id }) => id));
+    return [...this.chosen.values()].filter(({ id }) => !shown.has(id));
+  }
+
+  /** Deselects the devices of other pages that the search no longer finds. */
+  async verify() {
+    const unseen = this.offScreen();
+    if (!unseen.length) return;
+    const found = await this.findAmong(unseen.map(({ id }) => id));
+    const gone = unseen.filter(({ id }) => !found.has(id));
+    this.set(gone, false);
+    if (gone.length) say(t('selection.dropped', { n: gone.length }));
+  }
+
+  /**
+   * The click handler of a control that acts on the selection.
+   * @param {() => void} act
+   */
+  verifiedFor(act) {
+    const verifiedAct = async () => {
+      const wasEmpty = !this.chosen.size;
+      await this.verify();
+      // Without a selection, some controls act on the whole search.
+      if (wasEmpty || this.chosen.size) act();
+    };
+    return performing(verifiedAct, sayFailure);
   }
 
   /**
@@ -137,7 +173,7 @@ export class DeviceSelection {
   async takeAll() {
     const { round } = this;
     const found = await this.findAll((n) => fill(this.count, t('devices.reading', { n }))).catch((error) => {
-      if (error.name !== 'AbortError') say(error.message);
+      sayFailure(error);
       return /** @type {Device[]} */ ([]);
     });
     this.set(round === this.round ? found.filter(isEditable) : [], true);
@@ -150,13 +186,13 @@ export class DeviceSelection {
     this.page.indeterminate = ticked > 0 && !this.page.checked;
     this.node.hidden = !this.boxes.size && !n;
     this.count.textContent = n ? t('selection.count', { n }) : '';
-    /** @type {(text: string, onclick: () => void) => HTMLElement} */
+    /** @type {(text: string, onclick: (event: MouseEvent) => void) => HTMLElement} */
     const button = (text, onclick) => make('button.button.small', { onclick }, text);
     const hadFocus = this.buttons.contains(document.activeElement);
     const all = Number.isFinite(this.total) ? t('selection.all', { n: this.total }) : t('selection.all_found');
     const buttons = n > 0 && [
       n < this.total && button(all, () => this.takeAll()),
-      Object.keys(ACTIONS).map((key) => button(t(`selection.do.${key}`), () => this.open(key))),
+      Object.keys(ACTIONS).map((key) => button(t(`selection.do.${key}`), this.verifiedFor(() => this.open(key)))),
       button(t('selection.clear'), () => this.clear()),
     ];
     keepingFocus(() => fill(this.buttons, buttons));
@@ -177,7 +213,7 @@ export class DeviceSelection {
       const ended = (done) => {
         // After a failure the rest stays ticked, for another attempt.
         if (key === 'delete' || done.length < devices.length) this.set(done, false);
-        this.refresh();
+        this.refresh().then(() => this.verify()).catch(sayFailure);
       };
       await runBatch(place, devices, nameOf, apply, { ended, warnings: () => warnings.render() });
     };
