@@ -146,6 +146,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/pairs.js"
     "parts/partitions.js"
     "parts/password.js"
+    "parts/password_file.js"
     "parts/payload.js"
     "parts/plot.js"
     "parts/poll.js"

@@ -1,22 +1,19 @@
 // Creates devices from a table, after showing what it has understood.
 
-import { changeOnce, events, keptToken, trial } from '../api.js';
+import { changeOnce, trial } from '../api.js';
 import { encoded } from '../bytes.js';
-import { writeTable } from '../csv.js';
 import { fill, make } from '../dom.js';
 import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf } from '../kinds.js';
 import { withoutPatterns } from '../patterns.js';
-import { warnBeforeLeaving } from '../router.js';
 import { runBatch } from './batch.js';
 import { certificatesOf } from './certificate.js';
 import { openDialog } from './dialog.js';
-import { download } from './download.js';
 import { nameWithFolder } from './folders.js';
 import { choice, field, form, mistake } from './form.js';
 import { labels } from './pairs.js';
-import { newPassword } from './password.js';
+import { PasswordFile } from './password_file.js';
 import { typeLabel } from './rights.js';
 import { table } from './table.js';
 import { createResource } from './username.js';
@@ -206,54 +203,26 @@ export function importDevices(registries, registryId, refresh) {
  * @param {() => void} refresh
  */
 function create(place, entries, registryId, generates, refresh) {
-  const dialog = place.closest('dialog');
-  const needy = entries.filter(({ password, certificatePem }) => generates && !password && !certificatePem);
-  // A repeated request must have the same password.
-  const passwords = new Map(needy.map((entry) => [entry, newPassword()]));
-  /** @type {Map<Entry, string>} The devices that exist or may exist, with their IDs as far as they are known. */
-  const made = new Map();
-  /** @type {Set<Entry>} */
-  const created = new Set();
+  const passwords = new PasswordFile(place);
+  /** @type {Map<Entry, string>} The IDs of the devices that are known to exist. */
+  const created = new Map();
   /** @param {Entry} entry */
   const act = async (entry) => {
     const { id: username, name, description, labels: given, topicAliases, password, certificatePem } = entry;
     const certificates = certificatePem ? [{ certificateData: certificatesOf(certificatePem) }] : undefined;
     const device = { registryId, username, name, description, labels: given, topicAliases, certificates };
-    const secrets = { password: password || undefined, generatedPassword: passwords.get(entry) };
-    try {
-      const values = { ...device, deviceType: entry.type, isDisabled: entry.disabled, ...secrets };
-      if (!created.has(entry)) made.set(entry, (await createResource(KINDS.device.path, values)).id);
-    } catch (error) {
-      if (error.isUnknown) made.set(entry, username);
-      throw error;
-    }
-    created.add(entry);
+    const values = { ...device, deviceType: entry.type, isDisabled: entry.disabled, password: password || undefined };
+    /** @type {(generatedPassword?: string) => Promise<string>} */
+    const send = async (generatedPassword) =>
+      (await createResource(KINDS.device.path, { ...values, generatedPassword })).id;
+    const needsPassword = generates && !password && !certificatePem;
+    if (!created.has(entry)) created.set(entry, await (needsPassword ? passwords.assign(entry, send) : send()));
     // A cluster that is being upgraded creates it enabled. The request also keeps fleet files from enabling it.
-    if (entry.disabled) await changeOnce(`/rookery/v1/devices/${encodeURIComponent(made.get(entry))}:disable`, {});
+    if (entry.disabled) await changeOnce(`/rookery/v1/devices/${encodeURIComponent(created.get(entry))}:disable`, {});
   };
-  /** @type {(() => void) | undefined} Set while there are passwords that are nowhere else. */
-  let allowLeaving;
-  const rows = () => needy.filter((it) => made.has(it)).map((it) => [it.name, made.get(it), passwords.get(it)]);
-  const save = () => {
-    download('passwords.csv', writeTable([['name', 'login', 'password'], ...rows()]));
-    allowLeaving?.();
-    allowLeaving = undefined;
-  };
-  // After the end of a token, somebody else may sign in, and then this dialog is gone.
-  const rescue = () => allowLeaving && save();
-  events.addEventListener('refused', rescue);
-  dialog.addEventListener('close', () => {
-    events.removeEventListener('refused', rescue);
-    rescue();
-  });
   const ended = () => {
     refresh();
-    if (!rows().length) return;
-    if (!dialog.open || !keptToken()) return save();
-    allowLeaving ??= warnBeforeLeaving(t('import.leave'));
-    const button = make('button.button.primary', { onclick: save }, t('import.passwords'));
-    place.lastElementChild.before(make('div.secret', make('p', t('import.passwords_text')), make('div', button)));
-    button.focus();
+    passwords.offer();
   };
   return runBatch(place, entries, (entry) => onLine(entry.line, nameOf(entry)), act, { ended });
 }

@@ -13,6 +13,7 @@ import { commandFields, commandRequest, commandsOf } from './commands.js';
 import { openDialog } from './dialog.js';
 import { field, form, mistake } from './form.js';
 import { say } from './notice.js';
+import { PasswordFile } from './password_file.js';
 import { keepingFocus } from './poll.js';
 import { patchTwin, resendTwin, typedObject } from './twin.js';
 
@@ -20,7 +21,8 @@ import { patchTwin, resendTwin, typedObject } from './twin.js';
 /**
  * @typedef {object} Action
  * @property {() => unknown} fields
- * @property {(values: Record<string, string>) => (device: Device) => Promise<unknown>} prepare Throws at a mistake.
+ * @property {(values: Record<string, string>, passwords: PasswordFile) => (device: Device) => Promise<unknown>} prepare
+ *   Throws at a mistake.
  */
 
 const NAMED = 5;
@@ -70,6 +72,14 @@ const ACTIONS = {
   resend: {
     fields: () => [make('p', t('selection.resend_text')), field({ label: t('twin.part'), name: 'part' })],
     prepare: (values) => (device) => resendTwin(device.id, values.part.trim()),
+  },
+  password: {
+    fields: () => make('p', t('selection.password_text')),
+    prepare: (_, passwords) => (device) =>
+      passwords.assign(device, async (password) => {
+        await changeOnce(pathOf('device', device.id, '/passwords'), { password }, { hasGeneratedPassword: true });
+        return device.id;
+      }),
   },
   disable: { fields: () => make('p', t('selection.disable_text')), prepare: () => (it) => setAccess(it.id, 'disable') },
   enable: { fields: () => make('p', t('selection.enable_text')), prepare: () => (it) => setAccess(it.id, 'enable') },
@@ -206,7 +216,7 @@ export class DeviceSelection {
     const [action, place] = [t(`selection.do.${key}`), make('div.stack')];
     /** @param {Record<string, string>} values */
     const act = async (values) => {
-      const [send, warnings] = [ACTIONS[key].prepare(values), new BatchWarnings()];
+      const [send, warnings] = [ACTIONS[key].prepare(values, passwords), new BatchWarnings()];
       /** @param {Device} device */
       const apply = async (device) => warnings.add(device, await send(device));
       /** @param {Device[]} done */
@@ -214,6 +224,7 @@ export class DeviceSelection {
         // After a failure the rest stays ticked, for another attempt.
         if (key === 'delete' || done.length < devices.length) this.set(done, false);
         this.refresh().then(() => this.verify()).catch(sayFailure);
+        passwords.offer();
       };
       await runBatch(place, devices, nameOf, apply, { ended, warnings: () => warnings.render() });
     };
@@ -223,6 +234,7 @@ export class DeviceSelection {
         fill(place, form({ action, cancel, act }, make('p.soft', names), ACTIONS[key].fields())),
       { folders: devices.map(({ registryId }) => folderOf(registryId)) },
     );
+    const passwords = new PasswordFile(place);
     if (key === 'delete') place.querySelector('.primary')?.classList.replace('primary', 'danger');
     // The button that has opened it may be gone.
     dialog.addEventListener('close', () => document.activeElement === document.body && this.page.focus());
