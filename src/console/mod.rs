@@ -154,6 +154,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/queues.js"
     "parts/readings.js"
     "parts/rebalance.js"
+    "parts/remedies.js"
     "parts/revocations.js"
     "parts/rights.js"
     "parts/rollout_form.js"

@@ -46,10 +46,14 @@ const pathOf = (registryId) => `/rookery/v1/registries/${encodeURIComponent(regi
  * @param {string} registryId
  * @param {string} name
  */
-export async function unblock(registryId, name) {
-  await change('POST', `${pathOf(registryId)}:unblock`, { name });
-  say(t('unblock.done', { name }));
-}
+export const unblock = (registryId, name) => change('POST', `${pathOf(registryId)}:unblock`, { name });
+
+/**
+ * Whether a registry has a CA, which can give its devices their credentials.
+ * @param {string} registryId
+ * @returns {Promise<boolean>}
+ */
+export const hasAuthority = async (registryId) => (await get(pathOf(registryId))).authorities.length > 0;
 
 /**
  * @param {string} registryId
@@ -81,7 +85,8 @@ export async function authoritiesCard(registryId, signal) {
     const remove = () =>
       ask({
         title: t('authority.remove_title', { name }),
-        text: t('authority.remove_text'),
+        text: t(lockedOut ? 'authority.remove_locked_text' : 'authority.remove_text'),
+        details: !lockedOut && authority.revocations && make('p', t('authority.remove_revocations')),
         action: t('remove'),
         act: () => change('DELETE', own).then(read),
       });
@@ -125,7 +130,11 @@ export async function authoritiesCard(registryId, signal) {
       {
         action: t('unblock'),
         cancel: close,
-        act: (/** @type {{name: string}} */ { name }) => unblock(registryId, name.trim()).then(close),
+        act: async (/** @type {{name: string}} */ { name }) => {
+          await unblock(registryId, name.trim());
+          close();
+          say(t('unblock.done', { name: name.trim() }));
+        },
       },
       make('p', t('unblock.text')),
       field({ label: t('name'), name: 'name' }),

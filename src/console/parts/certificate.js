@@ -1,9 +1,11 @@
 // A certificate, pasted or dropped as a file.
 
+import { trial } from '../api.js';
 import { encoded } from '../bytes.js';
 import { make } from '../dom.js';
-import { t } from '../i18n.js';
-import { field } from './form.js';
+import { exact } from '../format.js';
+import { language, t } from '../i18n.js';
+import { field, mistake } from './form.js';
 
 /** PEM from the bytes of a file, which may hold the DER form. */
 function pem(buffer) {
@@ -23,6 +25,29 @@ export const certificatesOf = (text) =>
     .join('\n')
     .replace(/-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*-----END [A-Z ]*PRIVATE KEY-----/g, '')
     .trim();
+
+/**
+ * Makes the check that precedes adding a certificate to `entityId`, or to a new device of that registry. It throws if
+ * the client would be rejected, or if the certificate was removed, unless the user has been told and submits it again.
+ * @returns {(entityId: string, certificate: string) => Promise<{problem: string} | undefined>} returns the obstacle
+ */
+export function certificateCheck() {
+  let confirmed;
+  return async (entityId, text) => {
+    const certificate = certificatesOf(text);
+    if (!certificate) throw mistake('certificate', t('certificate.missing'));
+    const body = { entityId, certificate, language };
+    const { obstacle, removedTime, removedFrom } = await trial('/rookery/v1/certificates:check', body);
+    const warnings = [
+      removedTime && t('certificate.was_removed', { name: removedFrom, time: exact(removedTime) }),
+      obstacle && t('certificate.would_be_rejected', obstacle),
+    ].filter(Boolean);
+    const subject = JSON.stringify([body, warnings]);
+    if (!warnings.length || subject === confirmed) return obstacle;
+    confirmed = subject;
+    throw mistake('certificate', [...warnings, t('certificate.submit_again')].join(' '));
+  };
+}
 
 /** The field for it; its name is `certificate`. */
 export function certificateField(value = '') {

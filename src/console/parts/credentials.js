@@ -6,7 +6,7 @@ import { fill, make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
 import { nameOf, pathOf } from '../kinds.js';
-import { certificateField, certificatesOf } from './certificate.js';
+import { certificateCheck, certificateField, certificatesOf } from './certificate.js';
 import { certificateFacts } from './certificate_facts.js';
 import { copyButton, idText } from './copy.js';
 import { ask, openDialog } from './dialog.js';
@@ -121,12 +121,14 @@ async function addPassword(kind, entity, added) {
 }
 
 async function addCertificate(kind, entity, added) {
+  const check = certificateCheck();
   openDialog(t('credentials.add_certificate'), (close) =>
     form(
       {
         action: t('add'),
         cancel: close,
         act: async ({ certificate }) => {
+          await check(entity.id, certificate);
           await changeOnce(pathOf(kind, entity.id, '/certificates'), { certificateData: certificatesOf(certificate) });
           close();
           await added();

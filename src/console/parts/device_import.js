@@ -7,6 +7,7 @@ import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf } from '../kinds.js';
 import { withoutPatterns } from '../patterns.js';
+import { hasAuthority } from './authorities.js';
 import { runBatch } from './batch.js';
 import { certificatesOf } from './certificate.js';
 import { openDialog } from './dialog.js';
@@ -131,6 +132,30 @@ function deletionChoices(deletions, restored, changed) {
 }
 
 /**
+ * The checkbox that generates passwords. Until the user changes it, it is off for a registry with a CA, because a CA
+ * provisions no device that has a password. Also returns a function that waits for that suggestion.
+ * @param {HTMLSelectElement} registry
+ * @returns {[HTMLInputElement, () => Promise<void>]}
+ */
+function passwordChoice(registry) {
+  let isTouched = false;
+  const box = make('input', { type: 'checkbox', checked: true, onchange: () => (isTouched = true) });
+  const suggest = async () => {
+    const asked = registry.value;
+    const provisions = !isTouched && (await hasAuthority(asked));
+    if (!isTouched && asked === registry.value) box.checked = !provisions;
+  };
+  /** @type {Promise<boolean>} */
+  let hasSuggested;
+  const update = () => {
+    hasSuggested = suggest().then(() => true, () => false);
+  };
+  registry.addEventListener('change', update);
+  update();
+  return [box, async () => ((await hasSuggested) ? undefined : suggest())];
+}
+
+/**
  * @param {{id: string, name?: string}[]} registries
  * @param {string} registryId
  * @param {() => void} refresh
@@ -166,8 +191,9 @@ export function importDevices(registries, registryId, refresh) {
     registryId || registries[0].id,
     { onchange: look },
   );
-  const generates = make('input', { type: 'checkbox', checked: true });
+  const [generates, suggested] = passwordChoice(registry);
   const act = async () => {
+    await suggested();
     const plan = await planned;
     if (!plan || plan.errors.length) throw mistake('file', t(plan ? 'import.mend' : 'import.no_file'));
     const nothing = plan.deletions?.length ? t('import.all_deleted') : t('import.nothing_new');

@@ -4,7 +4,8 @@ import { mayEdit } from '../caller.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf, pageOf, spaces } from '../kinds.js';
-import { certificateField, certificatesOf } from './certificate.js';
+import { hasAuthority } from './authorities.js';
+import { certificateCheck, certificateField, certificatesOf } from './certificate.js';
 import { secret } from './credentials.js';
 import { openDialog } from './dialog.js';
 import { firstMessage } from './first_message.js';
@@ -39,7 +40,8 @@ export async function newDevice({ registryId, name = '', username = '', certific
       return fill(
         place,
         deviceForm({ registries, registryId, name, username, certificate }, close, (made) => {
-          dialog.querySelector('h2').textContent = t('new_device.made', { name: nameOf(made.device) });
+          const title = made.obstacle || made.awaitsProvisioning ? 'new_device.created' : 'new_device.made';
+          dialog.querySelector('h2').textContent = t(title, { name: nameOf(made.device) });
           fill(place, success(made, closed.signal));
           dialog.querySelector('h2').focus();
           created?.();
@@ -54,15 +56,18 @@ export async function newDevice({ registryId, name = '', username = '', certific
 function deviceForm({ registries, registryId, name, username, certificate }, close, made) {
   const byCertificate = certificateField(certificate);
   byCertificate.hidden = !certificate;
-  const password = newPassword();
+  const [password, check] = [newPassword(), certificateCheck()];
+  let way = certificate ? 'certificate' : 'password';
   const wayIn = segments({
     label: t('new_device.login'),
-    value: certificate ? 'certificate' : 'password',
+    value: way,
     options: [
       ['password', t('new_device.by_password')],
       ['certificate', t('new_device.by_certificate')],
+      ['authority', t('new_device.by_authority')],
     ],
-    onchange: (way) => {
+    onchange: (chosen) => {
+      way = chosen;
       byCertificate.hidden = way !== 'certificate';
     },
   });
@@ -71,14 +76,14 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
       action: t('new_device.create'),
       cancel: close,
       act: async (values) => {
-        if (!byCertificate.hidden && !values.certificate.trim()) throw mistake('certificate', t('certificate.missing'));
-        const device = { ...values, certificate: byCertificate.hidden ? '' : values.certificate };
-        made(
-          await createDevice(device, password).catch((error) => {
-            for (const each of error.fields ?? []) each.field = each.field.replace(/^certificates.*/, 'certificate');
-            throw error;
-          }),
-        );
+        const obstacle = way === 'certificate' ? await check(values.registryId, values.certificate) : undefined;
+        if (way === 'authority') await checkProvisioning(values);
+        const device = { ...values, certificate: way === 'certificate' ? values.certificate : '' };
+        const created = await createDevice(device, way === 'password' ? password : undefined).catch((error) => {
+          for (const each of error.fields ?? []) each.field = each.field.replace(/^certificates.*/, 'certificate');
+          throw error;
+        });
+        made({ ...created, obstacle, awaitsProvisioning: way === 'authority' });
       },
     },
     field({ label: t('name'), name: 'name', value: name, hint: t('name.hint'), maxlength: '50' }),
@@ -106,11 +111,26 @@ function deviceForm({ registries, registryId, name, username, certificate }, clo
   );
 }
 
-function success({ device, password, isApplication }, signal) {
+/**
+ * A CA provisions only devices, and finds them by name.
+ * @param {Record<string, string>} values
+ */
+async function checkProvisioning({ registryId, name, deviceType }) {
+  if (!(await hasAuthority(registryId))) throw mistake('registryId', t('new_device.no_authority'));
+  if (deviceType !== 'device') throw mistake('deviceType', t('new_device.authority_type'));
+  if (!name) throw mistake('name', t('new_device.authority_name'));
+}
+
+function success({ device, password, isApplication, obstacle, awaitsProvisioning }, signal) {
+  const nextStep = () => {
+    if (obstacle) return make('p.warning', t('certificate.would_be_rejected', obstacle));
+    if (awaitsProvisioning) return make('p', t('new_device.awaits_provisioning', { name: device.name }));
+    return isApplication ? make('p', t('rights.application')) : firstMessage({ device, password, signal });
+  };
   return make(
     'div.stack',
     password && secret(device.id, password),
-    isApplication ? make('p', t('rights.application')) : firstMessage({ device, password, signal }),
+    nextStep(),
     make('div.actions', make('a.button.primary', { href: pageOf('device', device.id) }, t('new_device.open'))),
   );
 }
