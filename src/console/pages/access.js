@@ -67,6 +67,7 @@ function tokenTable(tokens, changed) {
     ask({
       title: t('token.revoke_title', { name: name || id }),
       text: t(id === caller.id ? 'token.revoke_own' : 'token.revoke_text'),
+      details: name && make('p.soft', 'ID: ', make('code', id)),
       action: t('token.revoke'),
       act: async () => {
         await revokeToken(id);
@@ -82,6 +83,8 @@ function tokenTable(tokens, changed) {
         cell: ({ id, name, person, isLogin }) => [
           make('span.strong', name || id),
           id === caller.id && make('span.label', t('token.yours')),
+          // Names are not unique.
+          name && make('p.soft', make('code', id)),
           person &&
             make(
               'p.soft',
@@ -165,7 +168,7 @@ async function create(changed) {
             await changed();
           },
         },
-        field({ label: t('name'), name: 'name', hint: t('name.hint') }),
+        field({ label: t('name'), name: 'name', hint: t('token.name_hint'), maxlength: '50' }),
         field({
           label: t('role'),
           name: 'role',

@@ -6,7 +6,7 @@ import { fill, make } from '../dom.js';
 import { bytes, day, duration, number, rate, when } from '../format.js';
 import { isOutdated } from '../freshness.js';
 import { POLLED_STATUS, byName, isServing, spare, stateText, troubles } from '../health.js';
-import { knows, t } from '../i18n.js';
+import { knows, pieces, t } from '../i18n.js';
 import { consequenceList } from '../parts/consequences.js';
 import { ask } from '../parts/dialog.js';
 import { failure } from '../parts/notice.js';
@@ -118,7 +118,7 @@ function card(node, { leader, nodes }) {
     facts(
       [
         [t('cluster.connections'), answers && number(node.connections)],
-        [t('nav.sessions'), answers && number(node.sessions)],
+        [t('nav.sessions'), answers && (state === 'fenced' ? t('unknown') : number(node.sessions))],
         ...node.resources.map(resource),
         [t('cluster.behind'), node.lag > 0 && t('cluster.entries', { n: node.lag })],
         [t('cluster.role'), role === 'voter' ? t('cluster.voter') : t('cluster.learner')],
@@ -139,10 +139,15 @@ const pathOf = ({ name }, verb) => `/rookery/v1/nodes/${encodeURIComponent(name)
 
 const hasSuccessor = (node, nodes) => nodes.some((other) => other !== node && isServing(other));
 
+function drainText(node, nodes) {
+  if (!isServing(node)) return t('cluster.drain_fenced');
+  return t(hasSuccessor(node, nodes) ? 'cluster.drain_text' : 'cluster.drain_last', { n: node.sessions });
+}
+
 const drain = (node, nodes) =>
   ask({
     title: t('cluster.drain_title', { node: node.name }),
-    text: t(hasSuccessor(node, nodes) ? 'cluster.drain_text' : 'cluster.drain_last', { n: node.sessions }),
+    text: drainText(node, nodes),
     action: t('cluster.drain'),
     act: () => change('POST', pathOf(node, 'drain'), {}),
   });
@@ -166,12 +171,13 @@ function events(signal) {
   const list = make('ul.log');
   const trouble = make('div');
   // One change of members is several steps, which would all read the same.
-  const add = ({ at, kind, node, text }) => {
+  const add = ({ at, kind, node, text, learnedLate }) => {
     const [words, last] = [said({ kind, node, text }), list.firstElementChild];
     const times = last?.dataset.words === words ? Number(last.dataset.times) + 1 : 1;
     if (times > 1) last.remove();
     const what = make('span', { title: text }, words, times > 1 && make('span.soft', ` × ${times}`));
-    list.prepend(make('li', { 'data-words': words, 'data-times': times }, make('span.soft', when(at)), what));
+    const time = learnedLate ? pieces('cluster.event_by', { time: when(at) }) : when(at);
+    list.prepend(make('li', { 'data-words': words, 'data-times': times }, make('span.soft', time), what));
   };
   keepFollowing('/rookery/v1/cluster/events', {}, signal, {
     // It begins with what happened lately.

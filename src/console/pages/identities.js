@@ -3,6 +3,7 @@
 import { ApiError, change, get, trial } from '../api.js';
 import { fill, make } from '../dom.js';
 import { when } from '../format.js';
+import { isOutdated } from '../freshness.js';
 import { t } from '../i18n.js';
 import { pageOf, spaces } from '../kinds.js';
 import { ask, openDialog } from '../parts/dialog.js';
@@ -10,7 +11,7 @@ import { nameWithFolder } from '../parts/folders.js';
 import { field, form, mistake } from '../parts/form.js';
 import { authenticatorForm, issuerForm } from '../parts/identity_form.js';
 import { settingsList } from '../parts/output_keys.js';
-import { live } from '../parts/poll.js';
+import { keepingFocus, live, poll } from '../parts/poll.js';
 import { empty, facts } from '../parts/table.js';
 import { show } from '../router.js';
 
@@ -18,8 +19,11 @@ import { show } from '../router.js';
 /** @typedef {import('../parts/identity_form.js').Spaces} Spaces */
 /** @typedef {'issuer' | 'authenticator'} Kind */
 /** @typedef {{step: string, ok: boolean, detail: string}} Check */
+/** @typedef {(kind: Kind, name: string) => HTMLElement} Health makes the line of one card */
 
-const REFRESH_S = 5;
+const [REFRESH_S, HEALTH_EVERY_S] = [5, 15];
+/** @type {Kind[]} */
+const KINDS = ['issuer', 'authenticator'];
 
 /** @type {(kind: Kind, name: string) => string} */
 const pathOf = (kind, name) => `/rookery/v1/${kind}s/${encodeURIComponent(name)}`;
@@ -31,21 +35,55 @@ const list = async (kind, signal) => (await get(`/rookery/v1/${kind}s`, {}, sign
 export async function identities({ signal }) {
   const [registry, broker] = await Promise.all([spaces('registry', signal), spaces('broker', signal)]);
   const all = { registry, broker };
-  const sections = await Promise.all([section('issuer', all, signal), section('authenticator', all, signal)]);
+  const health = watchHealth(signal);
+  const sections = await Promise.all(KINDS.map((kind) => section(kind, all, health, signal)));
   const head = make('div.head', make('h1', t('nav.identities')));
   return make('section.identities', head, make('p.lead', t('identity.lead')), sections);
 }
 
 /**
+ * Only the nodes know whether their requests fail, and report it as a warning. A slow node must not delay the page.
+ * @param {AbortSignal} signal
+ * @returns {Health}
+ */
+function watchHealth(signal) {
+  /** @type {import('../parts/warnings.js').WarningList | undefined} */
+  let known;
+  /** @type {(kind: string, name: string) => unknown} */
+  const verdict = (kind, name) => {
+    const cases = known?.warnings.find((it) => it.kind === `${kind}_unreachable`)?.cases ?? [];
+    const failures = cases.filter((it) => it.identitySource === name);
+    const lines = failures.map(({ node, detail }) => t('identity.failing', { node, detail }));
+    if (lines.length) return lines.map((line) => make('p', make('span.dot.bad'), line));
+    return t(known && !known.silentNodes.length && !isOutdated ? 'identity.no_failure' : 'unknown');
+  };
+  const draw = () => {
+    for (const place of document.querySelectorAll('[data-health]'))
+      fill(place, verdict(place.getAttribute('data-kind'), place.getAttribute('data-health')));
+  };
+  const read = async () => {
+    known = await get('/rookery/v1/warnings', { limit: 1000 }, signal);
+    keepingFocus(draw);
+  };
+  // The poll reports a lasting failure.
+  read().catch(() => {}).then(() => poll(HEALTH_EVERY_S, signal, read));
+  // The first response may have come before the cards were on the page.
+  addEventListener('arrived', draw, { signal });
+  return (kind, name) => make('div', { 'data-kind': kind, 'data-health': name }, verdict(kind, name));
+}
+
+/**
  * @param {Kind} kind
  * @param {Spaces} all
+ * @param {Health} health
  * @param {AbortSignal} signal
  */
-async function section(kind, all, signal) {
+async function section(kind, all, health, signal) {
   const place = make('div.columns');
   const none = () => empty(t(`identity.${kind}.none`), t(`identity.${kind}.none_text`));
   /** @param {Settings[]} sources */
-  const draw = (sources) => fill(place, sources.length > 0 ? sources.map((each) => card(kind, each, all)) : none());
+  const draw = (sources) =>
+    fill(place, sources.length > 0 ? sources.map((each) => card(kind, each, all, health(kind, each.name))) : none());
   await live(REFRESH_S, signal, () => list(kind, signal), draw);
   const create = make('button.button', { onclick: () => edit(kind, undefined, all) }, t(`identity.${kind}.new`));
   return [make('div.head', make('h2', t(`identity.${kind}.all`)), create), place];
@@ -55,8 +93,9 @@ async function section(kind, all, signal) {
  * @param {Kind} kind
  * @param {Settings} source
  * @param {Spaces} all
+ * @param {HTMLElement} health
  */
-function card(kind, source, all) {
+function card(kind, source, all, health) {
   const { name } = source;
   /** @type {(text: string, onclick: () => void) => HTMLElement} */
   const button = (text, onclick) => make('button.button.small', { onclick, 'data-key': `${kind}/${name}` }, text);
@@ -71,7 +110,7 @@ function card(kind, source, all) {
     'section.card.keys',
     { 'aria-label': name },
     make('h3', name),
-    facts([['URL', make('code', source.url || '—')], ...summary(kind, source, all)]),
+    facts([[t('status'), health], ['URL', make('code', source.url || '—')], ...summary(kind, source, all)]),
     make('details', make('summary', t('identity.settings')), settingsList(source)),
     make(
       'div.actions',

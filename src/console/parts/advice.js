@@ -34,7 +34,7 @@ function destinationOf(command, { deviceId, registryId }) {
   const destinations = [
     [/^(status|cluster status|partition list)$/, maySeeCluster() && page('cluster')],
     [/^refused$/, maySeeCluster() && page('refused')],
-    [/^usage$/, page('usage')],
+    [/^(usage$|quota set)/, page('usage')],
     [/^(issuer|authenticator) test$/, mayAdminister() && page('identities')],
     [/^output (list|get|preview)$/, page('outputs', { space: registryId })],
     [/^(queue peek|session show)$/, page('sessions', { view: 'queues' })],

@@ -40,6 +40,9 @@ export function deadLetters(outputPath, canRetry, refresh, signal) {
    * @type {string[]}
    */
   let trail = [];
+  let known = { count: 0, isComplete: true };
+  // The list shows one page, and may be old.
+  const scope = () => make('p.strong', t(known.isComplete ? 'dead.scope' : 'dead.scope_unknown', { n: known.count }));
 
   /** @param {Error} error */
   const fail = (error) => error.name !== 'AbortError' && fill(outcome, failure(error));
@@ -84,6 +87,7 @@ export function deadLetters(outputPath, canRetry, refresh, signal) {
     ask({
       title: t(ids.length > 0 ? 'dead.delete_title' : 'dead.delete_all_title'),
       text: t('dead.delete_text'),
+      details: !ids.length && scope(),
       action: t(ids.length > 0 ? 'delete' : 'dead.delete_all'),
       act: () => act('delete', ids),
     });
@@ -91,6 +95,7 @@ export function deadLetters(outputPath, canRetry, refresh, signal) {
     ask({
       title: t('dead.retry_all_title'),
       text: t('dead.retry_text'),
+      details: scope(),
       action: t('dead.retry_all'),
       act: () => act('retry', []),
       danger: false,
@@ -104,6 +109,7 @@ export function deadLetters(outputPath, canRetry, refresh, signal) {
   );
   /** @type {(count: number, isComplete: boolean) => void} */
   const update = (count, isComplete) => {
+    known = { count, isComplete };
     const text = count > 0 ? t('dead.count', { n: count }) : t(isComplete ? 'dead.none' : 'dead.unknown');
     if (summary.textContent !== text) summary.textContent = text;
     buttons.hidden = count === 0;

@@ -13,7 +13,7 @@ import { failure } from './notice.js';
 import { outputPath } from './outputs.js';
 
 /** @typedef {import('./outputs.js').Output} Output */
-/** @typedef {{node: string, ok: boolean, step: string, problem: string}} NodeTest */
+/** @typedef {{node: string, ok: boolean, step: string, problem: string, isFailing?: boolean}} NodeTest */
 /** @typedef {{name: string, ignored: string}} Child */
 /**
  * @typedef {object} Preview
@@ -32,17 +32,22 @@ const RECORDS_SHOWN = 20;
 /** @param {Output} output */
 export function testOutput(output) {
   const place = make('div', { role: 'status' }, make('p.waiting', make('span.pulse'), t('output.testing')));
-  const content = make('div.stack.output', make('p.soft', t('output.test_text')), place);
+  // A target can pass the test and still reject messages, which the test does not send.
+  const isFailing = output.status.state === 'retrying';
+  const failing = isFailing && make('p.warning', t('output.test_failing', { problem: output.status.problem }));
+  const content = make('div.stack.output', make('p.soft', t('output.test_text')), failing, place);
   openDialog(t('output.test_title', { name: output.name }), () => content, { wide: true });
   trial(`${outputPath(output)}:test`, {})
-    .then(({ nodes }) => fill(place, make('ul.rows', nodes.map(nodeRow))))
+    .then(({ nodes }) => nodes.map((/** @type {NodeTest} */ test) => nodeRow({ ...test, isFailing })))
+    .then((rows) => fill(place, make('ul.rows', rows)))
     .catch((error) => fill(place, failure(error)));
 }
 
 /** @param {NodeTest} test */
-export function nodeRow({ node, ok, step, problem }) {
+export function nodeRow({ node, ok, step, problem, isFailing }) {
   const verdict = ok ? t('output.test_ok') : t('output.test_failed', { step });
-  const line = [make(`span.dot.${ok ? 'good' : 'bad'}`), make('span.strong', node), ' ', verdict];
+  const level = isFailing ? 'warn' : 'good';
+  const line = [make(`span.dot.${ok ? level : 'bad'}`), make('span.strong', node), ' ', verdict];
   return make('li', make('div', line, problem && make('p.soft', problem)));
 }
 

@@ -17,6 +17,7 @@ import { rolloutLink } from './rollouts.js';
  * @property {string} entityId
  * @property {string} sessionId
  * @property {string} [rolloutName]
+ * @property {string} [identitySource]
  * @property {boolean} [sharedSubscription]
  */
 /** @typedef {{kind: string, summary: string, advice: string, total: number, cases: WarningCase[]}} Warning */
