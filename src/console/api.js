@@ -1,7 +1,7 @@
 // Calls of the REST API. The token travels in a header and is kept for this tab only.
 
 import { t } from './i18n.js';
-import { withoutPatterns } from './patterns.js';
+import { plainViolation, plainWords } from './patterns.js';
 import { untilReleased } from './press.js';
 
 const KEY = 'rookery.token';
@@ -42,10 +42,10 @@ export function useToken(value) {
  */
 export class ApiError extends Error {
   constructor(status, answer) {
-    super(withoutPatterns(answer?.message ?? '') || t('error.status', { status: String(status) }));
+    super(plainWords(answer?.message ?? '') || t('error.status', { status: String(status) }));
     this.status = status;
     const violations = (answer?.details ?? []).flatMap((detail) => detail.fieldViolations ?? []);
-    this.fields = violations.map((it) => ({ field: camel(it.field), description: withoutPatterns(it.description) }));
+    this.fields = violations.map(plainViolation).map((it) => ({ ...it, field: camel(it.field) }));
     this.code = answer?.code;
     const info = answer?.details?.find((detail) => detail.reason);
     [this.reason, this.metadata] = [info?.reason, info?.metadata];

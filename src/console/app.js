@@ -117,6 +117,21 @@ function searchByKey(event) {
   (own ?? document.querySelector('[role=search] input'))?.focus();
 }
 
+/**
+ * Whatever the layout has cut off shows its whole text on hover.
+ * @param {PointerEvent} event
+ */
+function titleCutText({ target }) {
+  for (let node = target; node instanceof HTMLElement; node = node.parentElement) {
+    if ('isCut' in node.dataset) node.removeAttribute('title');
+    if (node.title) return;
+    if (node.scrollWidth <= node.clientWidth || getComputedStyle(node).textOverflow !== 'ellipsis') continue;
+    node.dataset.isCut = '';
+    node.title = node.innerText.trim();
+    return;
+  }
+}
+
 useTheme();
 await enter();
 shell.hidden = false;
@@ -125,5 +140,6 @@ addEventListener('unhandledrejection', ({ reason }) => reason?.name === 'AbortEr
 const { main, showCaller } = frame(shell);
 events.addEventListener('refused', enterAgain);
 document.addEventListener('keydown', searchByKey);
+document.addEventListener('pointerover', titleCutText);
 if (!maySeeFleet() && !location.hash.startsWith('#/audit')) history.replaceState(null, '', '#/audit');
 await start(maySeeFleet() ? PAGES : { '': audit, audit }, main);

@@ -48,6 +48,19 @@ export function warnBeforeLeaving(question) {
   return () => leaveWarnings.delete(warning);
 }
 
+/**
+ * Asks before the user leaves a page on which they have edited this form, until `release` is called.
+ * @param {HTMLFormElement} form
+ * @param {AbortSignal} signal the page's signal
+ */
+export function guardDraft(form, signal) {
+  let allowLeaving;
+  const release = () => allowLeaving?.();
+  form.addEventListener('input', () => (allowLeaving = warnBeforeLeaving(t('draft.leave'))), { once: true, signal });
+  signal.addEventListener('abort', release);
+  return { release };
+}
+
 /** @param {HashChangeEvent} event */
 function navigate(event) {
   const [warning] = leaveWarnings;

@@ -62,6 +62,8 @@ class Browser:
         options.binary_location = shell or shutil.which("chromium") or shutil.which("google-chrome")
         # The node has made its certificate itself.
         options.accept_insecure_certs = True
+        # A case that checks the question before leaving a page replaces `window.confirm`.
+        options.unhandled_prompt_behavior = "accept"
         for flag in [*FLAGS.split(), f"--window-size={width},900", f"--accept-lang={language}"]:
             options.add_argument(flag)
         if hasattr(os, "geteuid") and os.geteuid() == 0:

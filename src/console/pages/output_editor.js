@@ -12,7 +12,7 @@ import { outputSample } from '../parts/output_sample.js';
 import { nodeRow, previewResult, requestPreview } from '../parts/output_trials.js';
 import { OUTPUTS_PATH, outputPath, spaceOf } from '../parts/outputs.js';
 import { empty } from '../parts/table.js';
-import { go } from '../router.js';
+import { go, guardDraft } from '../router.js';
 
 /** @typedef {import('../parts/outputs.js').Output} Output */
 /** @typedef {{spaceId: string, name: string}} Identity */
@@ -84,9 +84,12 @@ function editor(stored, identity, everything, preferredKind, signal) {
   const path = () => outputPath({ spaceId: identity.read().spaceId, name: identity.read().name || 'draft' });
   const showOutput = () => go(`outputs/${identity.read().spaceId}/${identity.read().name}`, {});
 
+  const discard = make('input', { type: 'checkbox' });
+  const discarding = make('label.check', { hidden: true }, discard, t('persistent.discard'));
   const save = async () => {
     await checkUnchanged(identity.read(), stored);
-    await change('PUT', path(), await settings.read(), {});
+    await change('PUT', path(), { ...(await settings.read()), ...(discard.checked && { discard: true }) }, {});
+    draft.release();
     showOutput();
   };
   const preview = async () => {
@@ -95,9 +98,9 @@ function editor(stored, identity, everything, preferredKind, signal) {
     fill(previewed, previewResult(await requestPreview(path(), { ...sample.read(), output }, 'alarm' in output)));
   };
   const test = async () => {
-    const draft = await settings.read();
+    const tried = await settings.read();
     fill(tested, make('p.waiting', make('span.pulse'), t('editor.testing')));
-    const { nodes } = await trial(`${path()}:testDraft`, draft).finally(() => fill(tested));
+    const { nodes } = await trial(`${path()}:testDraft`, tried).finally(() => fill(tested));
     fill(tested, make('ul.rows', nodes.map(nodeRow)));
   };
 
@@ -111,6 +114,7 @@ function editor(stored, identity, everything, preferredKind, signal) {
   };
   const act = () =>
     action().catch((error) => {
+      if (error.reason === 'DISCARDS_MESSAGES') discarding.hidden = false;
       if (error instanceof ApiError)
         error.fields = error.fields.flatMap((/** @type {any} */ each) => settings.locate(each, error.message));
       throw error;
@@ -137,7 +141,12 @@ function editor(stored, identity, everything, preferredKind, signal) {
     make('section.card', make('h2', t('output.preview')), previewHint, sample.nodes, previewed),
     fill(target, make('h2', t('output.target')), settings.target, testButton, tested),
   );
-  const cancel = stored ? showOutput : () => go('outputs', {});
-  const node = form({ action: t(stored ? 'save' : 'create'), act, cancel }, columns);
+  const cancel = () => {
+    draft.release();
+    if (stored) showOutput();
+    else go('outputs', {});
+  };
+  const node = form({ action: t(stored ? 'save' : 'create'), act, cancel }, columns, discarding);
+  const draft = guardDraft(node, signal);
   return node;
 }

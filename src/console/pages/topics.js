@@ -70,6 +70,9 @@ export async function topics({ query, signal, kept }) {
 /** @type {(key: string, topic: string) => HTMLElement} */
 const withTopic = (key, topic) => make('span', pieces(key, { topic: namedTopic(topic) }));
 
+/** A filter that selects the config of a twin, or a part of it. */
+const COVERS_CONFIG = /^\$devices\/(\+\/#$|[^/]+\/(\+\/#$|config(\/|$)))/;
+
 class StoredTree {
   /**
    * @param {string} spaceId
@@ -224,6 +227,7 @@ class StoredTree {
       // When the dialog is gone.
       setTimeout(() => this.root.focus({ preventScroll: true }));
     };
-    ask({ title: t('topics.delete_title'), text, action: t('delete'), act });
+    const details = COVERS_CONFIG.test(filter) && make('p.warning', t('topics.delete_config'));
+    ask({ title: t('topics.delete_title'), text, details, action: t('delete'), act });
   }
 }

@@ -18,6 +18,8 @@ const HOPELESS = [0, 401];
  * @typedef {object} Hooks
  * @property {(done: Item[]) => void} ended is called after each run, with the items that have succeeded in it
  * @property {() => HTMLElement | undefined} [warnings] renders the warnings that `act` has collected
+ * @property {boolean} [isUniform] all items get the same request. If the server finds it invalid for the first,
+ *   `runBatch` puts back what `place` had, and throws that error.
  */
 
 /**
@@ -46,16 +48,18 @@ export async function runBatch(place, items, called, act, hooks, doneBefore = 0)
     t('batch.stop'),
   );
   const actions = make('div.actions', button);
+  const before = [...place.children];
   fill(outcome, make('p.hint', t('batch.keep_open')));
   fill(place, make('div.stack.tight.batch', progress, count, outcome, list), actions);
   button.focus();
-  const work = async () => {
-    while (next < items.length && !isStopped && dialog.open) {
+  const work = async (end = items.length) => {
+    while (next < end && !isStopped && dialog.open) {
       const item = items[next++];
       try {
         await act(item);
         done.add(item);
       } catch (error) {
+        if (isProbing && error.fields?.length) throw error;
         isStopped ||= HOPELESS.includes(error.status);
         unknown += error.isUnknown ? 1 : 0;
         isSafeToRepeat &&= !error.isUnknown || error.isRepeatable;
@@ -67,8 +71,17 @@ export async function runBatch(place, items, called, act, hooks, doneBefore = 0)
     }
   };
   const allowLeaving = warnBeforeLeaving(t('batch.leave'));
-  await Promise.all(Array.from({ length: AT_ONCE }, work));
-  allowLeaving();
+  let isProbing = Boolean(hooks.isUniform) && !doneBefore;
+  try {
+    if (isProbing) await work(1);
+    isProbing = false;
+    await Promise.all(Array.from({ length: AT_ONCE }, () => work()));
+  } catch (error) {
+    fill(place, before);
+    throw error;
+  } finally {
+    allowLeaving();
+  }
   isOver = true;
   const [left, rest] = [items.length - next, items.filter((item) => !done.has(item))];
   const said = [

@@ -1,6 +1,6 @@
 // The dialog that calls a device, and shows its reply or says whether it may have acted.
 
-import { changeOnce } from '../api.js';
+import { changeOnce, get } from '../api.js';
 import { encodedText } from '../bytes.js';
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
@@ -34,7 +34,7 @@ export function openCallDialog(path, describe, store, allowed) {
         const storeInstead = () => store(typed()).then(close);
         if (error.reason === 'NOT_SENT') {
           const button = make('button.button', { onclick: performing(storeInstead, trouble) }, t('call.store'));
-          const cause = make('p.warning', t(`call.not_sent.${error.metadata.cause}`));
+          const cause = make('p.warning', t(`call.not_sent.${await causeOf(error.metadata.cause, path)}`));
           fill(outcome, make('div.stack.tight', cause, button, trouble));
         } else if (error.reason === 'NO_REPLY') {
           fill(outcome, make('p.warning', t('call.no_reply')));
@@ -56,4 +56,15 @@ export function openCallDialog(path, describe, store, allowed) {
     return node;
   };
   openDialog(t('call.title'), build);
+}
+
+/**
+ * A device that may not connect is offline too, but waiting for it does not help.
+ * @param {string} cause
+ * @param {string} path of the device's commands
+ */
+async function causeOf(cause, path) {
+  if (cause !== 'offline') return cause;
+  const status = await get(path.replace(/commands$/, 'status')).catch(() => undefined);
+  return { DEVICE_DISABLED: 'disabled', REGISTRY_DISABLED: 'registry-disabled' }[String(status?.reason)] ?? cause;
 }

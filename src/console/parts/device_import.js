@@ -6,7 +6,7 @@ import { fill, make } from '../dom.js';
 import { bytes, exact } from '../format.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf } from '../kinds.js';
-import { withoutPatterns } from '../patterns.js';
+import { plainWords } from '../patterns.js';
 import { hasAuthority } from './authorities.js';
 import { runBatch } from './batch.js';
 import { certificatesOf } from './certificate.js';
@@ -88,7 +88,7 @@ async function planOfFile(file, options) {
 function messageList(tag, title, messages) {
   const rows = messages
     .slice(0, MESSAGES_SHOWN)
-    .map(({ line, text }) => make('li.sentence-case', onLine(line, withoutPatterns(text))));
+    .map(({ line, text }) => make('li.sentence-case', onLine(line, plainWords(text))));
   return make(tag, make('p.strong', title), make('ul', rows));
 }
 

@@ -15,7 +15,9 @@ export function failure(error) {
   };
   const key = error.reason === 'TOPIC_NOT_ALLOWED' ? 'error.advice_topic' : advice[error.status];
   if (error.isUnknown) return make('p.warning', { role: 'alert' }, errorText(error));
-  return make('p.failure', { role: 'alert' }, error.message, key && ` ${t(key)}`);
+  // The server's messages end without a full stop.
+  const message = key ? `${error.message.replace(/\.$/, '')}. ${t(key)}` : error.message;
+  return make('p.failure', { role: 'alert' }, message);
 }
 
 /**

@@ -9,7 +9,7 @@ import { Inputs, inputName, isObject, put } from './output_settings.js';
 /** @typedef {import('./output_settings.js').Input} Input */
 
 const TARGETS = { http: 'HTTP', postgres: 'PostgreSQL', influx: 'InfluxDB', kafka: 'Kafka', mqtt: 'MQTT' };
-const NOT_SETTINGS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status'];
+const NOT_SETTINGS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status', 'discard'];
 /** Maps in which the user chooses the names, and an empty string is a value. */
 const USER_MAPS = ['fields', 'headers'];
 

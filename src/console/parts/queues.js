@@ -29,7 +29,8 @@ import { empty, facts, table } from './table.js';
 
 const EVERY_S = 5;
 const SHOWN = 100;
-const PEEKED = 50;
+// The messages of a queue at first, and after each "Show more". The API returns at most the last number, and 1 MiB.
+const PEEKED = [50, 200, 1000];
 
 /**
  * The offline sessions by their ids, or the queues by their sizes.
@@ -275,21 +276,27 @@ function peek(path, title, count, spaceId, refresh) {
   const [mayRemove, queue] = [mayEndSessions(spaceId), { path, spaceId }];
   const place = make('div.stack');
   openDialog(title, () => place, { wide: true, folders: [folderOf(spaceId)] });
-  /** @param {{messages: Message[], messageIds?: string[], silentPartitions: number[]}} answer */
-  const draw = ({ messages, messageIds = [], silentPartitions }) =>
+  /** @param {number} step */
+  const show = async (step) => {
+    /** @type {{messages: Message[], messageIds?: string[], silentPartitions: number[]}} */
+    const { messages, messageIds = [], silentPartitions } = await get(`${path}/messages`, { limit: PEEKED[step] });
+    const n = messages.length;
+    const isCut = n > 0 && n < count;
+    const trouble = make('div');
+    const more = make('button.button.small', { onclick: performing(() => show(step + 1), trouble) }, t('topics.more'));
+    const hasMore = isCut && n === PEEKED[step] && step + 1 < PEEKED.length;
+    const rows = messages.map((it, at) => messageRow(it, queue, mayRemove ? messageIds[at] : undefined, refresh));
     fill(
       place,
-      make(
-        'ol.feed.queued',
-        messages.map((message, at) => messageRow(message, queue, mayRemove ? messageIds[at] : undefined, refresh)),
-      ),
-      !messages.length && make('p.soft', t('sessions.queues.none')),
-      messages.length > 0 && messages.length < count && make('p.hint', t('sessions.more', { n: messages.length })),
+      make('ol.feed.queued', rows),
+      !n && make('p.soft', t('sessions.queues.none')),
+      isCut && make('p.hint', t('sessions.more', { n }), ' ', hasMore && more),
+      trouble,
       silence(silentPartitions),
     );
-  get(`${path}/messages`, { limit: PEEKED }, undefined)
-    .then(draw)
-    .catch((error) => fill(place, failure(error)));
+    rows[PEEKED[step - 1]]?.querySelector('summary').focus();
+  };
+  show(0).catch((error) => fill(place, failure(error)));
 }
 
 /**

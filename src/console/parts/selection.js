@@ -47,7 +47,11 @@ const ACTIONS = {
       const [key, value] = [values.key.trim(), values.value.trim()];
       if (!key) throw mistake('key', t('pairs.no_name'));
       const body = { updateMask: `labels.\`${key.replaceAll('`', '``')}\``, labels: value ? { [key]: value } : {} };
-      return ({ id }) => change('PATCH', pathOf('device', id), body);
+      return ({ id }) =>
+        change('PATCH', pathOf('device', id), body).catch((error) => {
+          for (const each of error.fields ?? []) each.field = each.field.startsWith('labels[') ? 'value' : 'key';
+          throw error;
+        });
     },
   },
   command: {
@@ -226,7 +230,7 @@ export class DeviceSelection {
         this.refresh().then(() => this.verify()).catch(sayFailure);
         passwords.offer();
       };
-      await runBatch(place, devices, nameOf, apply, { ended, warnings: () => warnings.render() });
+      await runBatch(place, devices, nameOf, apply, { ended, warnings: () => warnings.render(), isUniform: true });
     };
     const dialog = openDialog(
       `${action}: ${t('devices.count', { n: devices.length })}`,
