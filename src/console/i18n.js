@@ -6,11 +6,12 @@ export const LANGUAGES = { en: 'English', ru: 'Русский' };
 export const language = chosen();
 // The texts of a language are in several files, so that none grows too long.
 const PARTS = [
+  'csv', 'deeds',
   'outputs', 'fleet', 'editor', 'usage', 'identity', 'trace', 'rollouts', 'navigation', 'changes', 'alarms',
 ];
 const FILES = [language, ...PARTS.map((part) => `${part}.${language}`)];
-const read = async (name) => (await fetch(`/console/i18n/${name}.json`)).json();
-const words = Object.assign({}, ...(await Promise.all(FILES.map(read))));
+export const readTexts = async (name) => (await fetch(`/console/i18n/${name}.json`)).json();
+const words = Object.assign({}, ...(await Promise.all(FILES.map(readTexts))));
 const plurals = new Intl.PluralRules(language);
 const numbers = new Intl.NumberFormat(language);
 document.documentElement.lang = language;

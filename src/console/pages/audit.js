@@ -13,6 +13,7 @@ import { nameText } from '../parts/names.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus } from '../parts/poll.js';
+import { translatedAction } from '../parts/server_words.js';
 import { empty, table } from '../parts/table.js';
 import { link, note } from '../router.js';
 
@@ -85,7 +86,7 @@ export async function audit({ query, signal, kept }) {
     { action: t('audit.find'), act },
     filter('subjectId', t('audit.subject'), { placeholder: t('audit.name_or_id') }),
     filter('resourceId', t('audit.resource'), { placeholder: t('audit.name_or_id') }),
-    filter('eventType', t('action'), { placeholder: 'delete device' }),
+    filter('eventType', t('action'), { placeholder: translatedAction('delete device') }),
     filter('since', t('audit.since'), { type: 'datetime-local', hint: t('time.zone', { zone: zone() }) }),
     filter('until', t('audit.until'), { type: 'datetime-local', hint: t('time.zone', { zone: zone() }) }),
     make('label.check', failed, t('audit.failed')),
@@ -118,7 +119,7 @@ async function* readPage(wanted, { token, skip }, signal) {
   const [since, until] = [wanted.since, wanted.until].map((time) =>
     Date.parse(time) ? new Date(time).toISOString() : '',
   );
-  const filters = { ...wanted, looks: '', since, until, eventType: wanted.eventType.trim().split(' ')[0] };
+  const filters = { ...wanted, looks: '', since, until, eventType: wanted.eventType.trim().match(/^[\w.]*/)[0] };
   // Every page of a device leaves some reads.
   const withoutReads = !wanted.looks && !wanted.eventType && !wanted.requestId;
   /** @type {Map<unknown, Call>} */
@@ -161,14 +162,18 @@ const deed = (eventType) =>
     .replace(/(?<=[a-z])[A-Z]/g, ' $&')
     .toLowerCase();
 
+/** @param {string} eventType */
+const deedText = (eventType) => translatedAction(deed(eventType));
+
 /**
- * People search by the words that they see. The server knows only the event type, so it filters by the first word.
+ * People search by the words that they see. The server knows only the event type, so it filters by the first word,
+ * if that is English.
  * @param {string} eventType
  * @param {string} words
  */
 function isDeed(eventType, words) {
   const wanted = words.trim().toLowerCase().replace(/\s+/g, ' ');
-  return deed(eventType).includes(wanted) || eventType.toLowerCase().includes(wanted);
+  return [deed(eventType), deedText(eventType), eventType].some((text) => text.toLowerCase().includes(wanted));
 }
 
 /**
@@ -201,7 +206,7 @@ function subjectCell({ first: [{ subjectName, subjectId, person }] }) {
 
 /** @param {Call} call */
 const actionCell = ({ deeds, count }) =>
-  [...deeds].map(([type, n]) => (count > 1 ? t('audit.times', { what: deed(type), n }) : deed(type))).join(', ');
+  [...deeds].map(([it, n]) => (count > 1 ? t('audit.times', { what: deedText(it), n }) : deedText(it))).join(', ');
 
 /** @param {Call} call */
 function resourceCell(call) {
@@ -214,8 +219,8 @@ function resourceCell(call) {
     'details',
     { open: call.isOpen, ontoggle: (/** @type {ToggleEvent} */ event) => (call.isOpen = event.newState === 'open') },
     make('summary', t(read ? 'audit.folded_reads' : 'audit.folded', { n: count })),
-    first.map((record) =>
-      make('p', deed(record.eventType), ' ', resource(record), ' ', record.detail, record.error && `: ${record.error}`),
+    first.map((it) =>
+      make('p', deedText(it.eventType), ' ', resource(it), ' ', it.detail, it.error && `: ${it.error}`),
     ),
     count > first.length && make('a.link', { href: all }, t('audit.show_all', { n: count })),
   );

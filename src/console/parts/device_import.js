@@ -16,6 +16,7 @@ import { choice, field, form, mistake } from './form.js';
 import { labels } from './pairs.js';
 import { PasswordFile } from './password_file.js';
 import { typeLabel } from './rights.js';
+import { csvTranslator } from './server_words.js';
 import { table } from './table.js';
 import { createResource } from './username.js';
 
@@ -74,7 +75,11 @@ async function planOfFile(file, options) {
   if (file.size > BYTES_MAX) return refusal(t('import.too_large', { size: bytes(BYTES_MAX) }));
   try {
     const content = btoa(withoutPrivateKeys(atob(encoded(new Uint8Array(await file.arrayBuffer())))));
-    return await trial('/rookery/v1/devices:parseCsv', { content, ...options });
+    const parsing = trial('/rookery/v1/devices:parseCsv', { content, ...options });
+    const [plan, translate] = await Promise.all([parsing, csvTranslator()]);
+    for (const messages of [plan.errors, plan.warnings])
+      for (const message of messages.slice(0, MESSAGES_SHOWN)) message.text = translate(plainWords(message.text));
+    return plan;
   } catch (error) {
     return refusal(error.message);
   }
@@ -86,9 +91,7 @@ async function planOfFile(file, options) {
  * @param {Message[]} messages
  */
 function messageList(tag, title, messages) {
-  const rows = messages
-    .slice(0, MESSAGES_SHOWN)
-    .map(({ line, text }) => make('li.sentence-case', onLine(line, plainWords(text))));
+  const rows = messages.slice(0, MESSAGES_SHOWN).map(({ line, text }) => make('li.sentence-case', onLine(line, text)));
   return make(tag, make('p.strong', title), make('ul', rows));
 }
 
