@@ -511,10 +511,9 @@ def certificate_rules_and_warnings():
         call("DELETE", f"/iot-devices/v1/devices/{device['id']}")
         subscribe()
         browser.driver.refresh()
-        classes = []
-        browser.named("button", "Unblock", lambda button: classes.append(button.get_attribute("class")))
-        assert classes[-1] == "button", classes
         browser.says("use Unblock on the registry")
+        # Its certificate was deleted with the device, so unblocking would not let this client in.
+        assert not browser.visible(".refusals button")
 
 
 def folders_and_usernames():

@@ -73,6 +73,11 @@ fn every_page_with_3000_devices_and_a_frozen_node() {
 }
 
 #[test]
+fn each_page_opens() {
+    run_standalone("tour.py", "each_page_once");
+}
+
+#[test]
 fn axe_finds_nothing_in_either_theme() {
     run_standalone("tour.py", "accessibility");
 }
@@ -85,6 +90,26 @@ fn the_console_tells_the_truth_and_does_each_thing_once() {
 #[test]
 fn axe_finds_nothing_in_dialogs_and_errors() {
     run_standalone("truth.py", "accessibility");
+}
+
+#[test]
+fn actions_remedies_and_figures_match_what_is_on_screen() {
+    run_standalone("on_screen.py", "scenes");
+}
+
+#[test]
+fn axe_finds_nothing_in_remedies_and_warnings() {
+    run_standalone("on_screen.py", "accessibility");
+}
+
+#[test]
+fn a_fenced_node_has_no_sessions_and_a_restarted_one_no_event_times() {
+    run_standalone("on_screen.py", "fenced_and_restarted");
+}
+
+#[test]
+fn every_proposed_remedy_lets_its_client_connect() {
+    run_standalone("remedies.py", "random_histories");
 }
 
 #[test]

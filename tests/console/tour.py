@@ -12,6 +12,7 @@ from stage import case_stage, same, until
 HERE = Path(__file__).parent
 AXE = HERE / "node_modules/axe-core/axe.min.js"
 SILENT = "The server is not responding"
+STATUS = re.compile(r"/rookery/v1/(cluster|nodes/\w+)(\?|$)")
 GOOD_NEWS = ["is healthy", "can tolerate", "Online ·", "has been online", "are online"]
 
 # Each generated ID with its row and the heading: a device's own page names the device once, above its log.
@@ -47,7 +48,15 @@ def settle(browser):
     browser.wait(lambda: "Searching" not in text_of(browser, "main"), "end of the search")
 
 
-def check_page(city, browser, place):
+def all_pages(city, browser):
+    places = city.pages(browser)
+    # A new page must be added to the menu or to `City.pages`.
+    table = (HERE.parents[1] / "src/console/app.js").read_text().split("const PAGES = {")[1].split("\n};")[0]
+    same({"", *re.findall(r"^  (\w+)[,:]", table, re.MULTILINE)}, {re.split("[/?]", it)[0] for it in places})
+    return places
+
+
+def check_page(city, browser, place, rows=ROWS):
     visit(browser, "nothing")
     browser.script("requests.length = 0")
     visit(browser, place)
@@ -55,7 +64,7 @@ def check_page(city, browser, place):
         browser.named("input", "Tree", browser.hit)
     if place == "outputs/city/sensors":
         browser.press("Show")
-    selector, least = ROWS.get(place, ("main h1", 1))
+    selector, least = rows.get(place, ("main h1", 1))
     browser.wait(lambda: count(browser, selector) >= least, f"{least} rows on {place}")
     names = {device_id: name for name, device_id in city.ids.items()}
     browser.wait(lambda: all(names.get(it, "") in row for it, row in browser.script(ROWS_WITH_IDS)), "names")
@@ -68,10 +77,32 @@ def check_page(city, browser, place):
     same((place, text_of(browser, ".away"), text_of(browser, ".failure"), browser.complaints()), (place, "", "", []))
     assert len(browser.visible("main .primary")) <= 1, place
 
+
+def check_frozen(city, browser):
     with city.node.paused():
         browser.wait(lambda: browser.script("passSeconds(15)") or SILENT in text_of(browser, ".away"), "banner")
         same([it for it in GOOD_NEWS if it in text_of(browser, "main")], [])
     refreshed(browser, lambda: not text_of(browser, ".away"), "end of the banner")
+
+
+def each_page_once(stage):
+    """Every page loads and refreshes without a failed request or an error in the browser."""
+    city = City(stage, 2)
+    with city.console() as browser:
+        for place in all_pages(city, browser):
+            check_page(city, browser, place, rows={})
+            # An open tab made every node hash its whole catalog every few seconds.
+            statuses = [it["url"] for it in browser.script("return requests") if STATUS.match(it["url"])]
+            same([it for it in statuses if "stateHashMaxAgeS=60" not in it], [])
+            assert statuses or place not in ("", "cluster"), place
+
+    def hashed_index(**query):
+        return city.get("cluster", **query)["nodes"][0]["stateHash"]["index"]
+
+    before = hashed_index()
+    city.node.run("registry", "create", "annex")
+    same(hashed_index(stateHashMaxAgeS=3600), before)
+    until(lambda: hashed_index() > before, "a current hash")
 
 
 def large_fleet(stage):
@@ -80,12 +111,9 @@ def large_fleet(stage):
     city.hub.publish("$me/device/events/poll", [f'{{"sensor": "meter-{at}"}}' for at in range(0, 3000, 3)])
     until(lambda: city.get("devices", where="has(state.sensor)", pageSize=1)["total"] == 1001, "the meters' states")
     with city.console() as browser:
-        places = city.pages(browser)
-        # A new page must be added to the menu or to `City.pages`.
-        table = (HERE.parents[1] / "src/console/app.js").read_text().split("const PAGES = {")[1].split("\n};")[0]
-        same({"", *re.findall(r"^  (\w+)[,:]", table, re.MULTILINE)}, {re.split("[/?]", it)[0] for it in places})
-        for place in places:
+        for place in all_pages(city, browser):
             check_page(city, browser, place)
+            check_frozen(city, browser)
 
         home = RawClient.connected(city.node, "home")
         assert all(home.publish_all([(f"room/{at}", "21") for at in range(1000)], window=50, retain=True))

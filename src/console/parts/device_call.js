@@ -65,6 +65,6 @@ export function openCallDialog(path, describe, store, allowed) {
  */
 async function causeOf(cause, path) {
   if (cause !== 'offline') return cause;
-  const status = await get(path.replace(/commands$/, 'status')).catch(() => undefined);
-  return { DEVICE_DISABLED: 'disabled', REGISTRY_DISABLED: 'registry-disabled' }[String(status?.reason)] ?? cause;
+  const status = await get(path.replace(/commands$/, 'status')).catch(() => ({}));
+  return { DEVICE_DISABLED: 'disabled', REGISTRY_DISABLED: 'registry-disabled' }[String(status.reason)] ?? cause;
 }

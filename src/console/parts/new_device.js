@@ -23,7 +23,10 @@ export async function createDevice({ registryId, name, username, deviceType, cer
   return { device, password, isApplication: Boolean(deviceType) && deviceType !== 'device' };
 }
 
-/** The dialog. What is known already, such as the certificate of a refused client, is filled in. */
+/**
+ * The dialog. What is known already, such as the certificate of a refused client, is filled in.
+ * @param {{registryId?: string, name?: string, username?: string, certificate?: string, created?: () => unknown}} [known]
+ */
 export async function newDevice({ registryId, name = '', username = '', certificate = '', created } = {}) {
   const registries = (await spaces('registry')).filter(({ id }) => mayEdit(id));
   const closed = new AbortController();

@@ -20,7 +20,8 @@ export class PasswordFile {
 
   /** @param {HTMLElement} place where a dialog shows the batch */
   constructor(place) {
-    [this.place, this.dialog] = [place, place.closest('dialog')];
+    this.place = place;
+    this.dialog = place.closest('dialog');
     // After the end of a token, somebody else may sign in, and then this dialog is gone.
     const rescue = () => this.allowLeaving && this.save();
     events.addEventListener('refused', rescue);
