@@ -12,7 +12,7 @@ use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::identity::v1 as pb;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::call::{Backend, Call, accept};
 use crate::api::convert::identity::{authenticator_to_pb, issuer_to_pb, wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
 
@@ -46,6 +46,14 @@ impl IdentityApi {
         self.backend.identities.change(&kind.delete(name)).await.map_err(ApiError::from)?;
         Ok(Response::new(()))
     }
+}
+
+/// A plain header may hold a key, so reading one is audited.
+fn read_authenticator(call: &Call, authenticator: &Arc<HttpAuthenticator>) -> pb::Authenticator {
+    if !authenticator.headers.is_empty() {
+        call.audit.read_payloads_of(&authenticator.name);
+    }
+    authenticator_to_pb(authenticator)
 }
 
 fn test_response(checks: Vec<IdentityCheck>) -> Response<pb::IdentityTestResponse> {
@@ -106,16 +114,17 @@ impl AuthenticatorService for IdentityApi {
         &self,
         request: Request<pb::AuthenticatorName>,
     ) -> Result<Response<pb::Authenticator>, Status> {
-        let (_, request) = accept(request)?;
-        Ok(Response::new(authenticator_to_pb(&self.authenticator(&request.name)?)))
+        let (call, request) = accept(request)?;
+        Ok(Response::new(read_authenticator(&call, &self.authenticator(&request.name)?)))
     }
 
     async fn list(
         &self,
         request: Request<pb::ListAuthenticatorsRequest>,
     ) -> Result<Response<pb::ListAuthenticatorsResponse>, Status> {
-        accept(request)?;
-        let authenticators = self.backend.catalog.view().authenticators().map(authenticator_to_pb).collect();
+        let (call, _) = accept(request)?;
+        let catalog = self.backend.catalog.view();
+        let authenticators = catalog.authenticators().map(|it| read_authenticator(&call, it)).collect();
         Ok(Response::new(pb::ListAuthenticatorsResponse { authenticators }))
     }
 

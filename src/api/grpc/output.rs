@@ -71,8 +71,9 @@ impl OutputApi {
             let active_alarms = output.alarm.is_some().then(|| catalog.active_alarms(output) as u64);
             let problems = self.backend.outputs.alarm_problems(&catalog, output);
             let status = statuses.get(output, is_editor);
-            // A target's error response may quote a payload.
-            if !status.ignored_names.is_empty() || (is_editor && !status.problem.is_empty()) {
+            // A target's error response may quote a payload, and a header may hold a key.
+            let shows_more = || !status.problem.is_empty() || keys != keys_without_header_values(output);
+            if !status.ignored_names.is_empty() || (is_editor && shows_more()) {
                 call.audit.read_payloads_of(output.space.as_str());
             }
             pb::Output {
