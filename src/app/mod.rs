@@ -11,7 +11,7 @@
 //! * Serving: [`backends`] implements the API. [`questions`] sends requests to peers, and [`answers`] handles them.
 //!   [`file_access`] keeps a hanging file from blocking the node.
 //! * Monitoring: [`monitor`], [`metrics`] and the [`history`] behind the console's charts. The rounds of [`listening`]
-//!   advance the clock by which devices become silent.
+//!   advance the clock by which devices become silent, and [`recent`] keeps their last messages.
 //! * Reloading, draining and shutdown: [`lifecycle`].
 
 mod answers;
@@ -26,6 +26,7 @@ mod monitor;
 mod parts;
 mod pause_recorder;
 mod questions;
+mod recent;
 mod setup;
 mod time_sync;
 mod trust;
@@ -49,6 +50,7 @@ use monitor::replica_sync::ReplicaSync;
 use monitor::sharing::SharingMonitor;
 use monitor::usage::ProcessUsage;
 use monitor::{disk, foreign_cluster};
+use recent::file::RecentFile;
 use rookery_background::task;
 use rookery_egress::Egress;
 use rookery_engine::actors::address::own_node::OwnNode;
@@ -165,6 +167,7 @@ pub struct RunningNode {
     drain: Arc<Drain>,
     outputs: Arc<Outputs>,
     history: Arc<HistoryRecorder>,
+    recent_file: RecentFile,
     listeners: listeners::Listeners,
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
@@ -236,6 +239,7 @@ pub async fn start(
         subscriptions,
         connection_log,
     ));
+    let recent_file = RecentFile::load(data_dir, &environment.recent, &store, !origin.is_member).await;
     peers.serve(&environment.dispatcher);
     let runtime = service.handle().clone();
     let drain = Drain::new(Arc::clone(&store), Arc::clone(&environment), runtime, config);
@@ -262,12 +266,13 @@ pub async fn start(
         identities: &conditions.identities,
     };
     let listeners = listeners::open(config, &parts, &service, &acceptor).await?;
+    recent_file.consume(&environment.recent).await;
     conditions.time.note_listeners_open();
     service.spawn(task::optional("clock file", Arc::clone(&conditions.time).keep_saved()).boxed());
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
     let (outputs, history) = (conditions.outputs, conditions.history);
-    Ok(RunningNode { environment, store, drain, outputs, history, listeners, arbiters, service, acceptor })
+    Ok(RunningNode { environment, store, drain, outputs, history, recent_file, listeners, arbiters, service, acceptor })
 }
 
 impl RunningNode {
@@ -449,6 +454,9 @@ fn watch(
     service.spawn(task::optional("rebalancing", rebalancing).boxed());
     let recording = Arc::clone(&conditions.history).run(Arc::clone(&conditions.usage));
     service.spawn(task::optional("history", recording).boxed());
+    let recent_bytes = config.limits.recent_messages_bytes_max;
+    let upkeep = recent::keep_up(Arc::clone(environment), Arc::clone(&conditions.sharing), recent_bytes);
+    service.spawn(task::essential("recent messages", upkeep).boxed());
     service.spawn(task::essential("listening clock", listening::run(Arc::clone(store))).boxed());
     let settings = RolloutSettings {
         config_bytes_max: MessagePath(Arc::clone(environment)).payload_bytes_max(),

@@ -17,6 +17,7 @@ pub struct RegistrySettings {
     /// In its canonical text.
     pub silent_after: Option<String>,
     pub sessions_per_device: Option<u32>,
+    pub recent_messages: Option<String>,
 }
 
 /// The value of a setting in the output.
@@ -41,6 +42,7 @@ impl RegistrySettings {
             strict_topics,
             silent_after,
             sessions_per_device,
+            recent_messages,
         } = self;
         let flag = |value: Option<bool>| value.map(ShownValue::Flag);
         let mailbox = mailbox_s.filter(|seconds| *seconds > 0).map(time_text);
@@ -62,6 +64,7 @@ impl RegistrySettings {
                 SpaceSetting::SessionsPerDevice,
                 sessions_per_device.filter(|max| *max > 0).map(ShownValue::Number),
             ),
+            (SpaceSetting::RecentMessages, recent_messages.clone().map(ShownValue::Text)),
         ];
         rows.into_iter().filter_map(|(setting, value)| Some((setting, value?))).collect()
     }
@@ -78,6 +81,7 @@ impl From<&pb::Settings> for RegistrySettings {
             strict_topics: settings.strict_topics,
             silent_after: settings.silent_after.clone(),
             sessions_per_device: settings.sessions_per_device,
+            recent_messages: settings.recent_messages.clone(),
         }
     }
 }
@@ -93,6 +97,7 @@ impl From<&pb::Registry> for RegistrySettings {
             strict_topics: registry.strict_topics,
             silent_after: registry.silent_after.clone(),
             sessions_per_device: registry.sessions_per_device,
+            recent_messages: registry.recent_messages.clone(),
         }
     }
 }

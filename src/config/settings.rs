@@ -182,6 +182,8 @@ settings! {
         node_backlog_bytes_max: usize = 32 * 1024 * 1024, BACKLOG_BYTES;
         /// Stored messages sent for one SUBSCRIBE. Further ones are left out. Unset: all are sent.
         stored_messages_per_subscribe_max: Option<usize> = None;
+        /// Memory for the recent messages of devices. Unset: 1/32 of the memory limit, and at most 256 MiB.
+        recent_messages_bytes_max: Option<usize> = None;
         /// Publish rate per device connection (U-M11). Excess QoS 0 is dropped, and QoS 1 is delayed. 0: no limit.
         device_messages_per_second_max: u32 = 0, ANY;
         /// Publish rate per broker namespace on one node, enforced in the same way. 0: no limit.

@@ -32,7 +32,7 @@ fn single_objects_are_yaml_with_the_fields_in_order() {
     // `--format yaml` is the same for a single object, and `get` adds the settings.
     let yaml = folder.run(&["registry", "get", "plant", "--format", "yaml"]);
     let settings = "reject_expired_certificates: true\ndisconnect_expired_certificates: true\nprivate_monitoring: \
-                    true\nstrict_topics: true\n";
+                    true\nstrict_topics: true\nrecent_messages: reports\n";
     assert_eq!(normalised(&yaml, &names), format!("{expected}{settings}"));
 }
 

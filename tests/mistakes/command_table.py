@@ -19,7 +19,7 @@ HARMLESS = {
     "command": "get list",
     # A context holds only addresses, paths, and a login that `rookery login` renews.
     "context": "add delete list show use",
-    "device": "create enable find get list logs rights why",
+    "device": "create enable find get list logs messages rights why",
     "device certificate": "list",
     "device password": "add list",
     "group": "list show",

@@ -269,7 +269,7 @@ fn needed(service: &str, method: &str, request: &MessageDescriptor) -> (Needed, 
         // The handler of `Export` also requires the editor role, unless the request omits password hashes.
         ("rookery.admin.v1.QueueService", "Peek")
         | ("rookery.fleet.v1.FleetService", "Export")
-        | ("rookery.messages.v1.MessageService", "Follow" | "ReadStored" | "Trace")
+        | ("rookery.messages.v1.MessageService", "Follow" | "ListRecent" | "ReadStored" | "Trace")
         | ("rookery.outputs.v1.OutputService", "ListDeadLetters") => Needed::Action(ApiAction::ReadMessages),
         _ if is_read(method) && PAYLOAD_SERVICES.contains(&service) => {
             Needed::Action(ApiAction::ReadMessages)

@@ -26,7 +26,7 @@ use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb
 use super::authority::authority;
 use super::rule::{rule, rules_of_request};
 use super::settings::{
-    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
+    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
     support_commands,
 };
 use super::timestamp;
@@ -162,6 +162,7 @@ impl Context {
                 support_commands: support_commands(registry.support_commands.as_ref())?,
                 silent_after: silent_after(registry.silent_after.as_deref())?,
                 sessions_per_device: registry.sessions_per_device,
+                recent_messages: recent_messages(registry.recent_messages.as_deref())?,
                 ..sessions_patch(registry.session_expiry_s, registry.device_queue, registry.backend_queue)?
             }
             .with_dependent_settings(),
@@ -403,6 +404,7 @@ pub fn registry_to_pb(
             .map(|it| pb::SubtopicFilters { filters: it.to_vec() }),
         silent_after: (!registry.silent_after().is_off()).then(|| registry.silent_after().to_string()),
         sessions_per_device: Some(registry.attributes.sessions.sessions_per_device).filter(|max| *max > 0),
+        recent_messages: Some(registry.attributes.sessions.recent_messages.kept.as_str().to_owned()),
         authorities: (!authorities.is_empty()).then_some(pb::AuthorityList { authorities }),
         rules: (!rules.is_empty()).then(|| pb::RuleList { rules: rules.iter().map(rule).collect() }),
     };

@@ -3,7 +3,8 @@
 //! Reading order: [`attributes`] and [`credential`] convert shared fields. [`registry`], [`device`], [`broker`],
 //! [`settings`], [`rule`], [`authority`], [`token`], [`message`], [`session`] and [`shared_subscription`] convert one
 //! resource each. [`operation`] wraps results, and [`fleet`] converts fleet file objects. [`output`] and [`identity`]
-//! convert their settings to JSON with [`keys`]. [`trace`] converts client traces.
+//! convert their settings to JSON with [`keys`]. [`trace`] converts client traces, and [`recent`] the last messages of
+//! devices.
 
 pub mod attributes;
 pub mod authority;
@@ -16,6 +17,7 @@ mod keys;
 pub mod message;
 pub mod operation;
 pub mod output;
+pub mod recent;
 pub mod registry;
 pub mod rollout;
 pub mod rule;

@@ -2,6 +2,7 @@
 
 use rookery_engine::domain::catalog::{QueueLimitsPatch, SpaceSettingsPatch};
 use rookery_engine::domain::queue::policy::{LimitSetting, QueueSettings};
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::domain::refused_publish::RefusedPublish;
 use rookery_engine::domain::silent_after::SilentAfter;
 use rookery_engine::domain::support_commands::SupportCommands;
@@ -83,6 +84,14 @@ pub fn support_commands(
 ) -> Result<Option<SupportCommands>, FieldViolation> {
     let commands = list.map(|list| SupportCommands::new(&list.filters));
     commands.transpose().map_err(|error| FieldViolation::new("support_commands", error))
+}
+
+/// Parses the setting `recent_messages`.
+///
+/// # Errors
+/// If the text is not one of its values.
+pub fn recent_messages(text: Option<&str>) -> Result<Option<KeptMessages>, FieldViolation> {
+    text.map(str::parse::<KeptMessages>).transpose().map_err(|error| FieldViolation::new("recent_messages", error))
 }
 
 fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {

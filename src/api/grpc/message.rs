@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept, not_found, run_blocking};
 use super::client_trace::{self, TraceItem};
+use super::recent;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{PublisherFilter, ViewMetadata, ViewSender, Viewer};
@@ -212,6 +213,14 @@ impl MessageService for MessageApi {
         let (call, request) = accept(request)?;
         let responses = client_trace::start(&self.backend, &call, request)?;
         Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    async fn list_recent(
+        &self,
+        request: Request<pb::ListRecentRequest>,
+    ) -> Result<Response<pb::ListRecentResponse>, Status> {
+        let (_, request) = accept(request)?;
+        recent::list(&self.backend, &request.device_id).await.map(Response::new)
     }
 
     async fn read_stored(

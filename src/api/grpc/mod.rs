@@ -7,7 +7,7 @@
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`],
-//!   [`rollout`], [`alarm`], [`revocation_report`];
+//!   [`rollout`], [`alarm`], [`revocation_report`], [`recent`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
 //!   [`client_trace`].
@@ -44,6 +44,7 @@ pub mod owned;
 pub mod partition;
 mod permission_check;
 pub mod queue;
+mod recent;
 pub mod registry;
 pub mod registry_data;
 pub mod retained;

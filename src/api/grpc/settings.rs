@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::convert::settings::{
-    limits_to_pb, mailbox, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
+    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
     support_commands,
 };
 use crate::api::discarding;
@@ -47,6 +47,7 @@ impl SettingsApi {
                 strict_topics: is_registry.then_some(sessions.topics.strict_topics),
                 silent_after: is_registry.then(|| sessions.silent_after.to_string()),
                 sessions_per_device: is_registry.then_some(sessions.sessions_per_device),
+                recent_messages: is_registry.then(|| sessions.recent_messages.kept.as_str().to_owned()),
             };
             Some((space, settings))
         });
@@ -91,6 +92,7 @@ impl SettingsService for SettingsApi {
             strict_topics: request.strict_topics,
             silent_after: silent_after(request.silent_after.as_deref()).map_err(ApiError::from)?,
             sessions_per_device: request.sessions_per_device,
+            recent_messages: recent_messages(request.recent_messages.as_deref()).map_err(ApiError::from)?,
             ..sessions
         }
         .with_dependent_settings();

@@ -47,6 +47,7 @@ use super::monitor::problems::NodeMonitor;
 use super::monitor::replica_sync::ReplicaSync;
 use super::monitor::sharing::SharingMonitor;
 use super::monitor::usage::{self, ProcessUsage};
+use super::recent;
 use super::setup::certificates::CertificateState;
 use super::setup::token_file::HeldToken;
 use super::time_sync::TimeSync;
@@ -252,6 +253,9 @@ impl NodeAnswers {
             }
             question::Question::Trace(asked) => {
                 answer::Answer::Trace(client_trace::poll(&self.environment, asked).await?)
+            }
+            question::Question::RecentMessages(asked) => {
+                answer::Answer::RecentMessages(recent::answer(&self.environment, asked).await?)
             }
             question::Question::Kick(id) => {
                 let slot = self.own_slot(&id)?;

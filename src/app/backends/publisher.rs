@@ -8,6 +8,7 @@ use rookery_engine::actors::publisher::{self, PublisherError};
 use rookery_engine::domain::catalog::{Limit, Refused, Rejection};
 use rookery_engine::domain::fairness::SharedResource::CommandBytes;
 use rookery_engine::domain::principal::Principal;
+use rookery_engine::observe::recent::entry::{MessageVia, RecentMessage};
 use rookery_engine::store::StoreError;
 
 use crate::api::publish::{ApiMessage, PublishError, PublishReceipt, Publisher};
@@ -53,7 +54,13 @@ impl Publisher for MessagePath {
                 return Err(PublishError::PropertiesTooLarge { bytes, max });
             }
             let message = publisher::ExternalMessage { topic, payload, properties, qos, retain };
-            publisher::publish(&self.0, &principal, message).await.map_err(|error| refused(error, topic))
+            let published = publisher::publish(&self.0, &principal, message.clone()).await;
+            if let Some(device) = principal.device() {
+                let rejection = published.as_ref().err().map(ToString::to_string).unwrap_or_default();
+                let recent = message.as_recent(MessageVia::Api);
+                self.0.record_for(device, RecentMessage { rejection: rejection.as_bytes(), ..recent });
+            }
+            published.map_err(|error| refused(error, topic))
         })
     }
 }

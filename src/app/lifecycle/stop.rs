@@ -114,6 +114,7 @@ impl RunningNode {
         self.store.queues().hand_over().await;
         tracing::info!(target: LOG_TARGET, clean, connections, "MQTT clients are disconnected");
         self.listeners.close_others().await;
+        self.recent_file.save(&self.environment, &self.store, deadline.into_std()).await;
         let _ = snapshot_begun.await;
         let store = self.store;
         // The storage lives on its own runtime; a task that cannot be joined has already ended.

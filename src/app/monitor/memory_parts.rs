@@ -45,6 +45,8 @@ pub fn estimate(catalog: &Catalog, environment: &Environment, store: &Store) -> 
         parts.add(MemoryPart::Queues, link.load.backlog_bytes as u64);
     }
 
+    parts.add(MemoryPart::RecentMessages, environment.recent.used_bytes() as u64);
+
     parts.add(MemoryPart::Caches, storage.cached_bytes.load(Ordering::Relaxed));
     parts.add(MemoryPart::Caches, cached_log_bytes());
     parts.add(MemoryPart::Caches, environment.dispatcher.route_bytes());

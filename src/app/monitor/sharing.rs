@@ -124,6 +124,11 @@ impl SharingMonitor {
         }
     }
 
+    /// The latest measurement of the memory.
+    pub fn memory(&self) -> MemoryUse {
+        *self.memory.lock()
+    }
+
     /// The part of the used memory that the kernel holds for sockets.
     pub fn socket_bytes(&self) -> u64 {
         *self.socket_bytes.lock()

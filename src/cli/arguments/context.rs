@@ -20,9 +20,9 @@ A protected context asks before these commands:
                 certificates; the same for broker namespaces
   CAs           registry authority remove, link, lock-out, clear-revocations, and revoke of several
                 certificates
-  Settings      quota set, a lower session expiry or queue limit, --retained false, a change of
-                --strict-topics, and turning on --private-monitoring, --reject-expired-certificates or
-                --disconnect-expired-certificates
+  Settings      quota set, a lower session expiry, queue limit or --recent-messages, --retained false,
+                a change of --strict-topics, and turning on --private-monitoring,
+                --reject-expired-certificates or --disconnect-expired-certificates
   Messages      message delete, queue purge, session delete, output delete, output resume --all, and
                 output dead delete of several dead letters
   Clients       session kick of several sessions, issuer delete, authenticator delete

@@ -39,6 +39,9 @@ pub enum DeviceCommand {
     /// Explain why a device is online or offline, and how to fix it
     #[command(after_help = "Example:\n  rookery device why pump-1")]
     Why(WhyArguments),
+    /// Show a device's last 20 messages in each direction, even if it is offline
+    #[command(after_help = "Example:\n  rookery device messages pump-1")]
+    Messages(Target),
     /// Search or count devices in all registries by name, ID, label, online status or expression
     #[command(after_help = "Examples:\n  \
         rookery device find pump\n  \

@@ -103,6 +103,10 @@ pub struct CreateRegistryArguments {
     /// sessions_per_device_max, as in new registries
     #[arg(long, value_name = "COUNT", conflicts_with = "no_wait")]
     pub sessions_per_device: Option<u32>,
+    /// What to keep of each device's last messages, for `device messages`. With reports, as in new registries, the
+    /// payloads that are sent to a device are omitted. Lowering the value erases what was kept
+    #[arg(long, value_name = "WHAT", value_parser = ["none", "reports", "all"], conflicts_with = "no_wait")]
+    pub recent_messages: Option<String>,
 }
 
 /// Arguments of `registry update`.
@@ -134,6 +138,10 @@ pub struct UpdateRegistryArguments {
     /// sessions_per_device_max, as in new registries
     #[arg(long, value_name = "COUNT")]
     pub sessions_per_device: Option<u32>,
+    /// What to keep of each device's last messages, for `device messages`. With reports, as in new registries, the
+    /// payloads that are sent to a device are omitted. Lowering the value erases what was kept
+    #[arg(long, value_name = "WHAT", value_parser = ["none", "reports", "all"])]
+    pub recent_messages: Option<String>,
 }
 
 /// The topic settings of a registry. `None` leaves a setting unchanged.

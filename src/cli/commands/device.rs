@@ -34,6 +34,7 @@ impl CommandContext {
             }
             DeviceCommand::List { registry, status: false, list } => self.list_devices(registry, *list).await,
             DeviceCommand::Why(arguments) => self.why(arguments).await,
+            DeviceCommand::Messages(target) => self.recent_messages(target).await,
             DeviceCommand::Find(arguments) => self.find_devices(arguments).await,
             DeviceCommand::Logs(arguments) => self.logs(&DEVICE, arguments).await,
             DeviceCommand::Delete(arguments) => self.delete_each(&DEVICE, arguments).await,

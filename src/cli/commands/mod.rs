@@ -7,7 +7,7 @@
 //! * device management: [`twin`], [`device_command`], [`device_call`], [`rollout`] with its [`rollout_texts`],
 //!   [`search`], [`alarm`] with [`alarm_preview`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
-//!   [`queue`], [`warnings`], [`trace`];
+//!   [`queue`], [`warnings`], [`trace`], [`recent`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
 //! * cluster changes: [`members`], [`leave`], [`rebalance`], [`partition`];
 //! * administration: [`backup`] with [`backup_room`] and [`series`] (rotation), [`admin`] (operations and tokens),
@@ -48,6 +48,7 @@ mod presence;
 mod protection;
 mod queue;
 mod rebalance;
+mod recent;
 pub mod registry;
 mod revocation;
 mod rollout;

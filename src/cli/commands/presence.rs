@@ -2,9 +2,11 @@
 
 use rookery_engine::domain::credential::Fingerprint;
 use rookery_engine::domain::plain_text;
+use rookery_proto::rookery::messages::v1::RecentMessage;
 use serde_json::json;
 
 use super::CommandContext;
+use super::recent::last_messages;
 use crate::arguments::Format;
 use crate::arguments::presence::{RefusedArguments, WhyArguments};
 use crate::arguments::target::Target;
@@ -77,7 +79,13 @@ impl CommandContext {
         }
         let status = Value::facts(&answer, self.format.spelling())?;
         self.note_silent_nodes(&status);
-        write(&explained(&status))
+        write(&explained(&status))?;
+        let last = |name: &str| answer.get_field_by_name(name).filter(|_| answer.has_field_by_name(name));
+        let last = |name: &str| last(name)?.as_message()?.transcode_to::<RecentMessage>().ok();
+        match last_messages(last("last_in").as_ref(), last("last_out").as_ref()) {
+            lines if lines.is_empty() => Ok(()),
+            lines => write(&format!("\n{lines}")),
+        }
     }
 
     /// Lists refused clients, or prints the certificate of one.

@@ -4,6 +4,7 @@
 //! reported as unknown, because these commands are needed most when a cluster is unhealthy.
 
 use rookery_engine::domain::amount::time_text;
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_proto::rookery::admin::v1 as admin;
 use rookery_proto::rookery::fleet::v1 as fleet;
 use serde_json::{Value as Json, json};
@@ -186,6 +187,7 @@ fn restrictions(
         }
     }
     let turns_on = |old: Option<bool>, new: Option<bool>| new == Some(true) && old != new;
+    let kept = |text: &Option<String>| text.as_deref()?.parse::<KeptMessages>().ok();
     let switches = [
         (
             "reject expired certificates",
@@ -195,6 +197,7 @@ fn restrictions(
             "disconnect clients with expired certificates",
             turns_on(present.disconnect_expired_certificates, registry.disconnect_expired_certificates),
         ),
+        ("erase the devices' recent messages", kept(&registry.recent_messages).is_some_and(|new| Some(new) < kept(&present.recent_messages))),
         ("make monitoring private", turns_on(present.private_monitoring, registry.private_monitoring)),
         (
             "change which topics are built in",

@@ -31,6 +31,7 @@ impl CommandContext {
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
                     sessions_per_device: arguments.sessions_per_device,
+                    recent_messages: arguments.recent_messages.clone(),
                 };
                 self.create_space(&REGISTRY, &arguments.resource, &settings).await
             }
@@ -44,6 +45,7 @@ impl CommandContext {
                     strict_topics: arguments.topics.strict_topics,
                     silent_after: arguments.silent_after.as_ref().map(ToString::to_string),
                     sessions_per_device: arguments.sessions_per_device,
+                    recent_messages: arguments.recent_messages.clone(),
                 };
                 self.update_space(&REGISTRY, &arguments.resource, None, &settings).await?;
                 if settings.disconnect_expired_certificates == Some(true) {

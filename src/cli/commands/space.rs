@@ -1,6 +1,7 @@
 //! `create`, `get` and `update` of registries and brokers, including the settings that the Yandex API lacks.
 
 use prost_reflect::DynamicMessage;
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 use serde_json::{Value as Json, json};
@@ -106,6 +107,9 @@ impl CommandContext {
         if registry.support_commands.as_ref().is_some_and(|filters| !filters.is_empty()) {
             self.client.require_feature(Feature::SUPPORT_COMMANDS).await?;
         }
+        if registry.recent_messages.as_deref().is_some_and(|kept| kept != KeptMessages::None.as_str()) {
+            self.client.require_feature(Feature::RECENT_MESSAGES).await?;
+        }
         Ok(())
     }
 
@@ -186,6 +190,7 @@ fn settings_request(
         strict_topics,
         silent_after,
         sessions_per_device,
+        recent_messages,
     } = registry;
     let request = json!({
         "refused_publish": refused_publish.map(|choice| match choice {
@@ -203,6 +208,7 @@ fn settings_request(
         "strict_topics": strict_topics,
         "silent_after": silent_after,
         "sessions_per_device": sessions_per_device,
+        "recent_messages": recent_messages,
     });
     (refused_publish.is_some()
         || *registry != RegistrySettings::default()

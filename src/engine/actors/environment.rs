@@ -28,6 +28,9 @@ use crate::actors::space::changes::ChangeTable;
 use crate::actors::space::table::Spaces;
 use crate::actors::space_actor::{SpaceActors, SpaceServices, SubscriptionSettings};
 use crate::budget::MemoryBudget;
+use crate::clock;
+use crate::domain::id::DeviceId;
+use crate::observe::recent::entry::RecentMessage;
 use crate::domain::catalog::BackfillSettings;
 use crate::domain::principal::Principal;
 use crate::domain::queue::QueuedMessage;
@@ -36,6 +39,7 @@ use crate::domain::rate::Rate;
 use crate::domain::resolve::TopicOptions;
 use crate::observe::connection_log::ConnectionLog;
 use crate::observe::histogram::Histogram;
+use crate::observe::recent::table::RecentTable;
 use crate::store::queues::{QueueSignals, Queues};
 use crate::store::{Barrier, CatalogHandle, Effects, Lease, OpenError, Store};
 
@@ -176,6 +180,8 @@ pub struct Environment {
     /// Decides whether the node admits clients.
     pub gate: Arc<ConnectGate>,
     pub client_traces: ClientTraces,
+    /// The last messages of the devices that this node has served.
+    pub recent: Arc<RecentTable>,
     /// Generates the IDs of messages for outputs.
     ids: MessageIdGenerator,
 }
@@ -235,6 +241,7 @@ impl Environment {
             subscribe_times: Histogram::default(),
             event_log,
             client_traces: ClientTraces::default(),
+            recent: Arc::default(),
             ids: MessageIdGenerator::default(),
         }
     }
@@ -264,6 +271,14 @@ impl Environment {
         let entity = refusal.known_entity.as_deref().and_then(|id| self.catalog.read(|it| it.principal(id)));
         if let Some(entity) = entity {
             self.spaces.space(&entity.space()).traffic.note_refusal();
+        }
+    }
+
+    /// Adds a message that was published on behalf of a device to its recent messages, at the current time.
+    pub fn record_for(&self, device: &DeviceId, message: RecentMessage<'_>) {
+        let at = clock::now();
+        if let Some(owner) = self.catalog.read(|catalog| self.recent.owner(catalog, device.as_str(), at)) {
+            self.recent.add(&owner, RecentMessage { at, ..message });
         }
     }
 

@@ -34,6 +34,7 @@ use crate::domain::resolve::PublishRefusal;
 use crate::domain::session::ClientName;
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
+use crate::observe::recent::entry::{MessageVia, RecentMessage};
 use crate::store::Urgency;
 use crate::store::queues::{PartitionLoad, QueueAllowance};
 use crate::store::{StoreError, now_ns};
@@ -57,6 +58,21 @@ pub struct ExternalMessage<'a> {
     pub qos: QoS,
     /// Whether to retain the message. Applies only to custom topics.
     pub retain: bool,
+}
+
+impl ExternalMessage<'_> {
+    /// The entry for the recent messages of the device that this message is published as.
+    pub fn as_recent(&self, via: MessageVia) -> RecentMessage<'_> {
+        RecentMessage {
+            qos: self.qos,
+            retain: self.retain,
+            via,
+            topic: self.topic.as_bytes(),
+            payload: &self.payload,
+            payload_bytes: self.payload.len() as u32,
+            ..RecentMessage::default()
+        }
+    }
 }
 
 /// How [`submit`] admits and commits a message.

@@ -24,6 +24,8 @@ pub enum MemoryPart {
     Connections,
     /// Messages on their way to the disk or to other nodes.
     Queues,
+    /// The last messages of the devices that this node has served.
+    RecentMessages,
     /// Data that the node can read or compute again.
     Caches,
     /// The measured memory that no estimate explains.
@@ -32,7 +34,7 @@ pub enum MemoryPart {
 
 impl MemoryPart {
     /// All parts, in the order of their declaration.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Devices,
         Self::Credentials,
         Self::Sessions,
@@ -42,6 +44,7 @@ impl MemoryPart {
         Self::OperationHistory,
         Self::Connections,
         Self::Queues,
+        Self::RecentMessages,
         Self::Caches,
         Self::Other,
     ];
@@ -58,6 +61,7 @@ impl MemoryPart {
             Self::OperationHistory => "operation_history",
             Self::Connections => "connections",
             Self::Queues => "queues",
+            Self::RecentMessages => "recent_messages",
             Self::Caches => "caches",
             Self::Other => "other",
         }
@@ -80,6 +84,7 @@ impl MemoryPart {
             Self::OperationHistory => "lower quotas.operations_max",
             Self::Connections => "add nodes, or disconnect slow subscribers",
             Self::Queues => "add nodes, or use faster disks",
+            Self::RecentMessages => "lower limits.recent_messages_bytes_max",
             Self::Caches => "caches are bounded, so add memory",
             Self::Other => "add memory, or restart the node",
         }

@@ -15,7 +15,7 @@
 //! * persistent sessions: each has a [`queue`], and [`placement`] assigns the queues' partitions to nodes;
 //! * resources: [`name`], [`labels`], [`imported_label`], [`credential`] with its [`certificate_text`],
 //!   [`log_options`], [`token`], [`output`], [`quota`], and the [`catalog`] that holds them;
-//! * silent devices: the [`listening_clock`]; conditions on messages: the [`alarm`];
+//! * silent devices: the [`listening_clock`]; conditions on messages: the [`alarm`]; support: [`recent_messages`];
 //! * shared resources: the [`fairness`] rule, [`memory`] thresholds, [`shedding`], and a node's [`memory_parts`];
 //! * device management: [`device_command`], [`device_call`] with [`not_sent`], [`twin`], the thresholds of
 //!   [`silent_after`], and provisioning by a CA ([`authority`], [`device_naming`]), with the [`revocation`] of its
@@ -107,6 +107,7 @@ pub mod not_sent;
 pub mod output;
 pub mod quota;
 pub mod rate;
+pub mod recent_messages;
 pub mod refused_publish;
 pub mod revocation;
 pub mod rollout;

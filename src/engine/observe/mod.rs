@@ -4,6 +4,7 @@
 //! [`audit_log`], which queries read in [`log_blocks`]. [`refusals`] logs rejected clients, and [`refused_clients`]
 //! lists them. [`traces`] creates spans, and `otlp` exports them. [`incidents`] tracks the clients that have missed
 //! messages. [`memory`] measures the process against its limit. [`calls`] counts calls to devices.
+//! [`recent`] keeps the last messages of each device.
 //!
 //! Invariant: this module does not depend on the code that it measures, which registers callbacks instead.
 
@@ -18,6 +19,7 @@ pub mod memory;
 pub mod metrics;
 #[cfg(feature = "otlp")]
 pub mod otlp;
+pub mod recent;
 pub mod record_log;
 pub mod refusals;
 pub mod refused_clients;

@@ -57,6 +57,8 @@ impl Feature {
     pub const SAFE_CALLS: Self = Self::since(FORMAT_12, "calls that require an idempotency key");
     /// One command cancels a rollout and undoes it.
     pub const ROLLBACKS: Self = Self::since(FORMAT_12, "rollbacks of rollouts");
+    /// A value of the registry setting `recent_messages` other than `none`.
+    pub const RECENT_MESSAGES: Self = Self::since(FORMAT_12, "recent messages");
 
     /// A feature that `format` introduces.
     pub const fn since(format: u32, name: &'static str) -> Self {
@@ -72,6 +74,7 @@ impl Feature {
     pub const fn of_setting(setting: SpaceSetting) -> Option<Self> {
         match setting {
             SpaceSetting::SupportCommands => Some(Self::SUPPORT_COMMANDS),
+            SpaceSetting::RecentMessages => Some(Self::RECENT_MESSAGES),
             SpaceSetting::SessionExpiry
             | SpaceSetting::DeviceQueueMessages
             | SpaceSetting::DeviceQueueBytes

@@ -74,6 +74,9 @@ impl ChildTarget {
             }
             // A child that was deleted while its record was in flight causes no dead letter.
             Err(error) if self.child_of(&batch[index]) != Ok(None) => {
+                if let Ok(Some(child)) = self.child_of(&batch[index]) {
+                    self.publisher.record_rejection(&child, &error);
+                }
                 receipts.rejected(index, batch[index].record.child_error(&error));
             }
             Ok(None) | Err(_) => receipts.ignored(index..index + 1),

@@ -11,6 +11,7 @@ use rookery_engine::domain::id::{DeviceId, RegistryId};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::mqtt::properties::Property;
 use rookery_engine::mqtt::qos::QoS;
+use rookery_engine::observe::recent::entry::{MessageVia, RecentMessage};
 
 use super::contract::BatchEntry;
 use super::pipeline::PublishResult;
@@ -71,6 +72,18 @@ impl ChildPublisher {
         let message =
             ExternalMessage { topic: &topic, payload, properties, qos: QoS::AtLeastOnce, retain: false };
         let principal = Principal::Device { device: child.clone(), registry: self.registry.clone() };
-        dead_letters::submit(&self.host, &principal, message, options).await
+        let submitted = dead_letters::submit(&self.host, &principal, message.clone(), options).await;
+        // After any other error, the record is submitted again.
+        if matches!(submitted, Ok(_) | Err(NotPublished::Refused(_))) {
+            self.host.environment.record_for(child, message.as_recent(MessageVia::Gateway));
+        }
+        submitted
+    }
+
+    /// Adds to a child's recent messages why its last one was rejected.
+    pub fn record_rejection(&self, child: &DeviceId, error: &str) {
+        let rejection = error.as_bytes();
+        let message = RecentMessage { via: MessageVia::Gateway, rejection, ..RecentMessage::default() };
+        self.host.environment.record_for(child, message);
     }
 }

@@ -65,7 +65,7 @@ rookery.fleet.v1.StatusService
     viewer: GetBackendStatus GetDeviceCounts GetDeviceStatus ListBacklogs ListDevices ListRefusedClients ListWarnings
 rookery.identity.v1.AuthenticatorService denied: Delete Get List Put Test
 rookery.identity.v1.IssuerService denied: Delete Get List Put Test
-rookery.messages.v1.MessageService reader: Follow ReadStored Trace denied: DeleteStored Publish
+rookery.messages.v1.MessageService reader: Follow ListRecent ReadStored Trace denied: DeleteStored Publish
 rookery.outputs.v1.OutputService viewer: Get List reader: ListDeadLetters
     denied: Delete DeleteDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft
 yandex.cloud.endpoint.ApiEndpointService viewer: Get List

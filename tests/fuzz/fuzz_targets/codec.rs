@@ -132,7 +132,7 @@ fn check_burst(first: &Frame<'_>, input: &[u8], version: Version) {
         _ => "a",
     };
     let pattern = BurstPattern { topic, version, payload_bytes_max: 200, limits: LIMITS };
-    let Some(burst) = Burst::read(input, &pattern) else { return };
+    let Some((burst, _)) = Burst::read(input, &pattern) else { return };
     let mut out = Vec::new();
     for packet in burst.packets() {
         let Ok(ClientPacket::Publish(PublishRef { payload, .. })) =

@@ -143,7 +143,7 @@ rookery.identity.v1.IssuerService
   -: Delete Get List Put Test
 rookery.messages.v1.MessageService
   EA: DeleteStored
-  RSOEA: Follow ReadStored Trace
+  RSOEA: Follow ListRecent ReadStored Trace
   dEA: Publish
 rookery.outputs.v1.OutputService
   EA: Delete DeleteDeadLetters Pause Preview Put Resume RetryDeadLetters Skip Test TestDraft
@@ -199,7 +199,7 @@ fn every_method_allows_the_expected_folder_roles() {
 const AUDITED_READS: &str = "
 CommandService.Get CommandService.List
 FleetService.Export
-MessageService.Follow MessageService.ReadStored MessageService.Trace
+MessageService.Follow MessageService.ListRecent MessageService.ReadStored MessageService.Trace
 OutputService.ListDeadLetters
 QueueService.Peek
 RolloutService.Get RolloutService.List RolloutService.ListDevices

@@ -21,6 +21,7 @@ use super::scan::on_own_thread;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::grpc::call::{Backend, Call};
+use crate::api::grpc::recent;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::alarms::with_alarms;
@@ -60,12 +61,15 @@ pub async fn status(
     if !rollouts.is_empty() {
         call.audit.read_payloads_of(&request.device_id);
     }
-    match inquire(backend, request, &rollouts).await? {
+    let last_messages = recent::last_messages(backend, call, &request.device_id);
+    let (inquired, [last_in, last_out]) = tokio::join!(inquire(backend, request, &rollouts), last_messages);
+    let status = match inquired? {
         // A device that disconnects during the inquiry has no session and no logged disconnect, as if its node had
         // failed. The second inquiry finds the disconnect.
-        (status, true) if status.silent_nodes.is_empty() => Ok(inquire(backend, request, &rollouts).await?.0),
-        (status, _) => Ok(status),
-    }
+        (status, true) if status.silent_nodes.is_empty() => inquire(backend, request, &rollouts).await?.0,
+        (status, _) => status,
+    };
+    Ok(pb::DeviceStatus { last_in, last_out, ..status })
 }
 
 /// Empty unless the caller may read rollouts, and while this node is not serving.
@@ -244,6 +248,8 @@ impl DiagnosisInput {
             last_report_time: known.monitoring.last_pub_activity_time.map(convert::timestamp),
             silent_after_s,
             rollouts: rollouts.collect(),
+            last_in: None,
+            last_out: None,
             alarms,
         };
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))

@@ -36,6 +36,7 @@ use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::input::document::TextEncoding;
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -47,7 +48,7 @@ use crate::source::{ImportSource, SourcePart};
 pub use crate::tree::location::{FileErrors, Location, Path};
 use crate::tree::node::{self, Fields, Node};
 
-const REGISTRY_KEYS: [&str; 32] = [
+const REGISTRY_KEYS: [&str; 33] = [
     "id",
     "name",
     "folder",
@@ -67,6 +68,7 @@ const REGISTRY_KEYS: [&str; 32] = [
     "strict_topics",
     "silent_after",
     "sessions_per_device",
+    "recent_messages",
     "refused_publish",
     "session_expiry",
     "device_queue",
@@ -271,6 +273,8 @@ impl FleetFile {
         let support_commands = sessions::support_commands(&mut fields, path, &mut self.errors);
         let allows_commands = support_commands.as_ref().is_some_and(|it| !it.filters.is_empty());
         self.features.extend(allows_commands.then_some(Feature::SUPPORT_COMMANDS));
+        let kept = sessions::value(&mut fields, "recent_messages", path, &mut self.errors, str::parse::<KeptMessages>);
+        self.features.extend((kept > Some(KeptMessages::None)).then_some(Feature::RECENT_MESSAGES));
         let authorities = self.authorities(&mut fields, directory, path);
         let disabled = self.flag(&mut fields, "disabled", path);
         let strict_topics = self.flag(&mut fields, "strict_topics", path);
@@ -312,6 +316,7 @@ impl FleetFile {
             strict_topics,
             silent_after: sessions::silent_after(&mut fields, path, &mut self.errors),
             sessions_per_device: sessions::per_device(&mut fields, path, &mut self.errors),
+            recent_messages: kept.map(|kept| kept.as_str().to_owned()),
             rules: rules.map(|rules| pb::RuleList { rules }),
             seen: self.text(&mut fields, "seen", path).unwrap_or_default(),
             authorities,

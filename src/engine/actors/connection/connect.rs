@@ -446,6 +446,7 @@ impl ConnectionActor {
             self.link.publish_watcher.get_or_init(|| reporter);
         }
         self.phase = Phase::Live(Box::new(session));
+        self.start_recording(shard);
         Flow::Continue
     }
 

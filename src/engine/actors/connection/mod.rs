@@ -17,7 +17,7 @@
 //!   messages.
 //! - [`close`] ends the connection, and [`expiry`] does so when a JWT or certificate expires. [`remainder`] handles the
 //!   packets of a client that has already left, and [`arrival`] keeps packets that have waited behind later writes.
-//! - [`traced`] handles the packets of a connection while it is traced.
+//! - [`traced`] handles the packets of a connection while it is traced, and [`recorded`] keeps a device's last ones.
 //!
 //! Invariants: the actor writes to sockets through its shard only; its topic space is fixed when CONNECT is accepted.
 
@@ -35,6 +35,7 @@ mod pipelined;
 mod publish;
 mod queued;
 mod reading_ahead;
+mod recorded;
 mod refuse;
 mod remainder;
 mod retained;
@@ -238,6 +239,7 @@ impl ConnectionActor {
     /// because closing needs the shard that is borrowed here. An established client's packets are handled only if the
     /// node has a lease, which is checked after they were read and before they have any effect.
     fn handle_packets(&mut self, shard: &mut ShardState, bytes: &[u8], context: &mut Context<Self>) -> usize {
+        shard.start_chunk();
         let before = shard.handle().counters.messages_received.get();
         let consumed = if self.link.is_traced() {
             self.handle_traced(shard, bytes, context)
@@ -283,7 +285,7 @@ impl ConnectionActor {
                     &self.environment,
                     shard,
                     &bytes[consumed..],
-                    self.link.version.get(),
+                    &self.link,
                     limits,
                 )
             {
@@ -306,9 +308,9 @@ impl ConnectionActor {
                     return consumed + self.handle_unread(shard, &bytes[consumed..], violation);
                 }
             };
-            let packet = &bytes[consumed..][..frame.len];
+            let unhandled = &bytes[consumed..];
             consumed += frame.len;
-            match self.handle_packet(shard, packet, &frame, context) {
+            match self.handle_packet(shard, unhandled, &frame, context) {
                 Flow::Continue => {}
                 Flow::Pause => {
                     self.link.pause(PauseReason::Connect);
@@ -396,11 +398,13 @@ impl ConnectionActor {
             match session.refuse_unread(&self.environment, shard, self.slot, bytes) {
                 None => return 0,
                 Some(Flow::Continue) => {
+                    self.record_unread(shard, bytes, &Flow::Continue);
                     self.skipped_bytes = announced;
                     self.link.wake_for_tail();
                     return self.skip(bytes.len());
                 }
                 Some(Flow::Later(reason)) => {
+                    session.fault.take();
                     self.link.pause(reason);
                     return 0;
                 }
@@ -415,6 +419,7 @@ impl ConnectionActor {
             _ => violation,
         };
         let reason = self.violated(shard, violation);
+        self.record_unread(shard, bytes, &Flow::Close(reason.clone()));
         self.begin_close(shard, reason);
         bytes.len()
     }
@@ -427,25 +432,29 @@ impl ConnectionActor {
         skipped
     }
 
-    /// Handles one packet. `bytes` is the raw form of `frame`.
+    /// Handles one packet. `unhandled` is the rest of the read, which starts with the raw form of `frame`.
     fn handle_packet(
         &mut self,
         shard: &mut ShardState,
-        bytes: &[u8],
+        unhandled: &[u8],
         frame: &Frame<'_>,
         context: &mut Context<Self>,
     ) -> Flow {
         let Phase::Live(session) = &mut self.phase else {
             return self.handle_connect(shard, frame, context);
         };
-        let version = self.link.version.get();
+        let (version, (bytes, rest)) = (self.link.version.get(), unhandled.split_at(frame.len));
         let is_publish = frame.header.packet_type == PacketType::Publish;
         let last_route = if is_publish { session.last_route.get() } else { None };
         let known_topic = last_route.as_ref().map_or("", |route| route.published_as());
         match decode_next_packet(frame, version, known_topic) {
             Ok(ClientPacket::Publish(packet)) => {
                 let received = ReceivedPacket::new(bytes, frame, &packet, version.has_properties());
-                session.publish(&self.environment, shard, self.slot, &packet, received)
+                let flow = session.publish(&self.environment, shard, self.slot, &packet, received);
+                if let Some(recorder) = self.link.recorder.get() {
+                    session.record(recorder, shard, (&packet, rest), &flow);
+                }
+                flow
             }
             Ok(ClientPacket::Puback(packet)) => {
                 session.note(shard, Activity::Other);
@@ -506,9 +515,12 @@ impl ConnectionActor {
             }
             Ok(ClientPacket::Disconnect(packet)) => Flow::Close(close::by_client(&packet, session)),
             Ok(ClientPacket::Auth) => Flow::Close(self.violated(shard, Violation::UnexpectedAuth)),
-            Err(violation) => session
-                .refuse_undecodable(&self.environment, shard, self.slot, bytes, violation)
-                .unwrap_or_else(|| Flow::Close(self.violated(shard, violation))),
+            Err(violation) => {
+                let refused = session.refuse_undecodable(&self.environment, shard, self.slot, bytes, violation);
+                let flow = refused.unwrap_or_else(|| Flow::Close(self.violated(shard, violation)));
+                self.record_unread(shard, bytes, &flow);
+                flow
+            }
         }
     }
 

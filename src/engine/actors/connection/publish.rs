@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Flow;
+use super::recorded::record_burst;
 use super::refuse::version;
 use super::session::LiveSession;
 use crate::actors::address::slot::OutboxSlot;
@@ -17,6 +18,7 @@ use crate::actors::refusal::MessageRefusal;
 use crate::actors::routing::dispatcher::{OwnedMessage, is_conflict};
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
+use crate::actors::shard::link::Link;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::waiters::ConnectionWork;
@@ -244,9 +246,10 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         bytes: &[u8],
-        version: Version,
+        link: &Link,
         limits: FrameLimits,
     ) -> Option<usize> {
+        let version = link.version.get();
         let (route, settings) = (self.last_route.get()?, &environment.settings);
         let targets = route.verbatim_targets(version)?;
         if !route.is_valid_in(&self.space) || self.rate(settings).is_some() || !self.logged.is_empty() {
@@ -257,7 +260,7 @@ impl LiveSession {
         if !shard.has_credit() || shard.is_tenant_congested(route.tenant) {
             return None;
         }
-        let burst = Burst::read(
+        let (burst, last_bytes) = Burst::read(
             &bytes[..bytes.len().min(BURST_COPIES_BYTES_MAX / subscribers.max(1))],
             &BurstPattern { topic: route.published_as(), version, payload_bytes_max, limits },
         )?;
@@ -268,6 +271,9 @@ impl LiveSession {
         shard.begin_sample(burst.count);
         fan_out::deliver_burst(shard, targets, burst);
         shard.end_sample();
+        if let Some(recorder) = link.recorder.get() {
+            record_burst(recorder, shard, (burst, last_bytes, &bytes[burst.bytes.len()..]), version);
+        }
         Some(burst.bytes.len())
     }
 

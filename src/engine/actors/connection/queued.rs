@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rookery_thresholds::Threshold;
 
 use super::publish::fan_out_bytes;
+use super::recorded::PublishFault;
 use super::refuse::version;
 use super::session::{LiveSession, PersistentAttachment};
 use super::{ConnectionActor, Flow};
@@ -370,6 +371,7 @@ impl LiveSession {
     ) {
         shard.handle().counters.messages_received.add(1);
         shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
+        self.note_fault(PublishFault::Unanswered(refusal.clone()));
         shard.handle().counters.publishes_refused.add(1);
         self.space.traffic.note_refusal();
     }

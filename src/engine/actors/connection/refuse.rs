@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Flow;
+use super::recorded::PublishFault;
 use super::session::LiveSession;
 use crate::actors::address::slot::{OutboxSlot, PendingSlot};
 use crate::actors::close::CloseReason;
@@ -187,6 +188,7 @@ impl LiveSession {
         refusal: MessageRefusal,
     ) -> Flow {
         shard.note_traced(slot.into(), |notes| notes.rejection = Some(refusal.reason_string(packet.topic)));
+        self.note_fault(PublishFault::Refused(refusal.clone()));
         let is_bridge_state = is_bridge_state(packet.topic);
         let response = match is_bridge_state {
             true => RefusalResponse::Drop,
@@ -240,6 +242,7 @@ impl LiveSession {
         }
         shard.handle().counters.messages_received.add(1);
         shard.handle().counters.messages_dropped_over_rate.add(1);
+        self.note_fault(PublishFault::OverRate);
         // A report takes locks that all threads share, so a flood gets one a minute.
         let minute = Some((now_ns() / MINUTE_NS) as u16);
         if std::mem::replace(&mut self.rate_reported_in_minute, minute) != minute {

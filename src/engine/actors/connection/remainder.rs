@@ -77,6 +77,7 @@ impl ConnectionActor {
             self.count_dropped(shard);
             return None;
         }
+        shard.start_chunk();
         let mut arrivals = self.arrivals().into_iter().peekable();
         let ahead = self.link.with_ahead(|ahead| ahead.packets().collect::<Vec<_>>().concat());
         let is_paced = ahead.is_some() || self.has_waited_for_log();
@@ -87,7 +88,8 @@ impl ConnectionActor {
         let has_ended =
             self.link.has_input_ended.get() || self.read_available(&mut bytes, bytes_max.max(READ_BYTES_MAX));
         shard.handle().counters.bytes_received.add((bytes.len() - buffered) as u64);
-        let mut offset = self.skip(bytes.len());
+        let skipped = self.skip(bytes.len());
+        let mut offset = skipped;
         let (bytes, limits) = (&bytes[offset..], FrameLimits { packet_bytes_max: self.packet_bytes_max });
         let has_disconnect =
             frames(bytes, limits).any(|(_, frame)| frame.header.packet_type == PacketType::Disconnect);
@@ -117,7 +119,7 @@ impl ConnectionActor {
                 session.logged.begin_sending_last(shard, session.space.tenant());
             }
             let ends = shard.sends_unpaid().then(|| shard.unsent_ends());
-            let flow = self.handle_packet(shard, packet, &frame, context);
+            let flow = self.handle_packet(shard, &bytes[offset - skipped - packet.len()..], &frame, context);
             if let Some(ends) = ends {
                 lists.merge(shard, &ends);
             }

@@ -1,5 +1,6 @@
 //! The state of a connection after its CONNECT is accepted.
 
+use std::cell::Cell;
 use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use smol_str::SmolStr;
 
 use super::incoming::UnreleasedIdentifiers;
 use super::order::RetainedOrder;
+use super::recorded::PublishFault;
 use super::retained::CatchUp;
 use super::topic_aliases::TopicAliases;
 use crate::actors::environment::ConnectionSettings;
@@ -81,6 +83,8 @@ pub struct LiveSession {
     /// The minute, wrapping around, in which messages that were dropped at the rate limit were last reported.
     pub(super) rate_reported_in_minute: Option<u16>,
     pub(super) reporter: Option<Rc<Reporter>>,
+    /// Set while a device's PUBLISH is being rejected.
+    pub(super) fault: Cell<Option<Box<PublishFault>>>,
 }
 
 impl LiveSession {
@@ -117,6 +121,7 @@ impl LiveSession {
             full_at_ns: 0,
             rate_reported_in_minute: None,
             reporter,
+            fault: Cell::new(None),
         }
     }
 

@@ -22,6 +22,11 @@ pub struct TopicAliases {
 }
 
 impl TopicAliases {
+    /// The topic that an alias stands for.
+    pub fn get(&self, alias: u16) -> Option<&str> {
+        self.topics.get(usize::from(alias.checked_sub(1)?))?.as_deref()
+    }
+
     /// The topic of a PUBLISH with an alias. If the packet also has a topic, the alias stands for it from now on.
     ///
     /// # Errors

@@ -60,6 +60,12 @@ impl ShardState {
                 continue;
             }
             let outbox = self.outbox_at(target.index);
+            let place = command.place(outbox.meters.sent.bytes);
+            // The messages that a call has overtaken are already recorded.
+            if let Some(link) = outbox.link.clone().filter(|link| link.recorded_offset.get() > command.offset) {
+                self.record_range(target.index, &link, place);
+            }
+            let outbox = self.outbox_at(target.index);
             if let Some(link) = outbox.link.as_ref().filter(|link| link.is_traced()) {
                 // The trace has already recorded the messages that a call has overtaken, and moved past it.
                 link.with_tap(|tap| {
@@ -93,6 +99,9 @@ impl ShardState {
         let overtaken = sent_bytes + start as u64 + 1..=command.offset;
         command.offset = sent_bytes + start as u64;
         if let Some(link) = &outbox.link {
+            if overtaken.contains(&link.recorded_offset.get()) {
+                link.recorded_offset.update(|offset| offset + command.bytes as u64);
+            }
             link.with_tap(|tap| {
                 if overtaken.contains(&tap.output_offset) {
                     tap.output_offset += command.bytes as u64;
@@ -142,6 +151,9 @@ impl ShardState {
         others.for_each(|other| move_up(&mut other.offset));
         if let Some(link) = &outbox.link {
             link.with_tap(|tap| move_up(&mut tap.output_offset));
+            let mut recorded_offset = link.recorded_offset.get();
+            move_up(&mut recorded_offset);
+            link.recorded_offset.set(recorded_offset);
             link.note_room();
         }
         self.note_lost(removed);

@@ -176,6 +176,7 @@ pub fn hand_over_early(shard: &mut ShardState) {
 fn write_dirty(shard: &mut ShardState) {
     // Check the lease after all packets are handled, and before any acknowledgement is written.
     shard.check_lease();
+    shard.start_chunk();
     let mut dirty = std::mem::take(&mut shard.dirty);
     for index in dirty.drain(..) {
         if !shard.outbox_at(index).output.begins_with_broadcast() || spend_on_write(shard, index) {
@@ -214,15 +215,17 @@ fn apply(shard: &mut ShardState, control: Control) {
                 link.request_close(reason);
             }
         }
-        Control::Stored { pending, result } => match result {
-            Ok(()) => shard.settle(pending),
-            Err(why) => apply(shard, Control::Close(pending.target, CloseReason::NotStored(why))),
-        },
-        Control::RefusedAndClosed(pending, reason) => shard.refuse_by_closing(pending, reason),
+        Control::Stored { pending, result: Ok(()) } => shard.settle(pending),
+        Control::Stored { pending, result: Err(why) } => close_for_not_stored(shard, pending.target, why),
+        Control::RefusedAndClosed(pending, reason) => {
+            shard.record_late_rejection(pending.target, &reason.to_string());
+            shard.refuse_by_closing(pending, reason);
+        }
         Control::Superseded(pending) => shard.omit_answer(pending),
         Control::Refused { pending, reason, text } => {
             shard.handle().counters.publishes_refused.add(1);
             shard.trace_not_stored(pending.target, &text);
+            shard.record_late_rejection(pending.target, &text);
             shard.refuse(pending, reason, &text);
         }
         Control::CountWill(fate) => shard.count_will(&fate),
@@ -282,6 +285,8 @@ fn apply(shard: &mut ShardState, control: Control) {
             let _ = reply.send(());
         }
         Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
+        Control::CopyList(loan, reply) => drop(shard.copy_list(loan).map(|rings| reply.send(rings))),
+        Control::ReturnLists(slots, reply) => reply.send(shard.return_lists(slots)).unwrap_or_default(),
         Control::Census(reply) => {
             // The requester may have stopped waiting.
             let _ = reply.send(shard.take_census());
@@ -306,6 +311,13 @@ fn apply(shard: &mut ShardState, control: Control) {
         // These controls only wake the flusher, which then checks what can resume.
         Control::Uncongested | Control::Continue => {}
     }
+}
+
+#[cold]
+fn close_for_not_stored(shard: &mut ShardState, target: LocalSlot, why: String) {
+    let reason = CloseReason::NotStored(why);
+    shard.record_late_rejection(target, &reason.to_string());
+    apply(shard, Control::Close(target, reason));
 }
 
 /// Writes one connection's output, unless the connection is established and the node has no lease. A panic closes only
@@ -335,12 +347,16 @@ fn write_output(shard: &mut ShardState, index: u32) {
     if link.is_traced() {
         outbox.trace_output(&link, outbox.output.pending_bytes());
     }
-    let mut output = std::mem::take(&mut outbox.output);
+    shard.record_output(index, &link);
+    let mut output = std::mem::take(&mut shard.outbox_at(index).output);
     let waker = link.waker();
     let mut task = Context::from_waker(&waker);
     let mut written = 0;
     let result = output.write(&mut **link.transport.borrow_mut(), &mut shard.pool, &mut task, &mut written);
     finish_write(shard, index, &link, output, written, &result);
+    if result.is_pending() {
+        link.recorded_offset.set(shard.outbox_at(index).output_end());
+    }
 }
 
 /// Writes an output with device commands, and stops before each until the socket has room for it. Discards the output
@@ -353,6 +369,7 @@ fn write_gated(shard: &mut ShardState, index: u32, link: &Link) {
     }
     let target = LocalSlot { index, generation: shard.outbox_at(index).generation };
     while let Some(bytes) = shard.bytes_before_gate(target) {
+        shard.record_gated(index, link, bytes);
         let outbox = shard.outbox_at(index);
         if link.is_traced() {
             outbox.trace_output(link, bytes);
@@ -372,6 +389,11 @@ fn write_gated(shard: &mut ShardState, index: u32, link: &Link) {
         }
         shard.open_gate(target);
     }
+    // The count of buffered messages includes withdrawn commands, so it must not be used to record the rest.
+    let (tick, outbox) = (shard.tick(), shard.outbox_at(index));
+    outbox.meters.sent.add(tick, std::mem::take(&mut outbox.meters.buffered_messages), 0);
+    let bytes = outbox.output.pending_bytes();
+    shard.record_gated(index, link, bytes);
     link.write_mode.set(WriteMode::Plain);
     write(shard, index);
 }
@@ -435,6 +457,7 @@ fn discard_output(shard: &mut ShardState, index: u32) {
 /// Writes as much output as the socket accepts without blocking. Used just before a connection closes.
 pub fn write_now(shard: &mut ShardState, slot: OutboxSlot) {
     let may_serve = shard.check_lease();
+    shard.start_chunk();
     if shard.get(LocalSlot::from(slot)).is_some_and(|outbox| may_serve || !outbox.is_live()) {
         write(shard, slot.index);
     }

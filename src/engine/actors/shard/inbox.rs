@@ -36,6 +36,8 @@ use crate::domain::queue::feed::QueuePage;
 use crate::mqtt::packet::burst::Burst;
 use crate::mqtt::reason::Reason;
 use crate::observe::histogram::Histogram;
+use crate::observe::recent::list::RingPair;
+use crate::observe::recent::table::ListLoan;
 use crate::store::EffectGuard;
 
 /// An inbox refuses batches while it and the shard's arrears have this many bytes. A shard whose batch is refused keeps
@@ -298,6 +300,10 @@ pub enum Control {
     Ping(oneshot::Sender<()>),
     /// Start tracing the connection.
     Trace(LocalSlot, Arc<ClientTrace>, Arc<TracedClient>),
+    /// Requests a copy of a list of recent messages. There is no response if its connection has returned it.
+    CopyList(ListLoan, oneshot::Sender<RingPair>),
+    /// Returns the recalled lists of a range of slots to the node's table. The response says whether more slots follow.
+    ReturnLists(Range<usize>, oneshot::Sender<bool>),
     /// Requests what the shard's connections hold.
     Census(oneshot::Sender<ShardCensus>),
     /// The node has measured its memory, and renewed its budget.

@@ -15,6 +15,7 @@ use crate::domain::catalog::KeySetDigest;
 use crate::domain::revocation::IssuedSerial;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::version::Version;
+use crate::observe::recent::recorder::MessageRecorder;
 
 /// A report takes locks that all threads share, so a slow subscriber gets one a minute.
 const DROP_REPORT_TICKS: u32 = 120;
@@ -142,6 +143,10 @@ pub struct Link {
     pub cleared_keys: Cell<KeySetDigest>,
     /// Set for the connection of a device.
     pub publish_watcher: OnceCell<Rc<dyn PublishWatcher>>,
+    /// Records the recent messages of a device, even while its registry keeps none.
+    pub recorder: OnceCell<Box<RefCell<MessageRecorder>>>,
+    /// The offset in the output stream up to which unwritten messages are recorded. Stale once those are written.
+    pub(super) recorded_offset: Cell<u64>,
 }
 
 impl Link {
@@ -178,6 +183,8 @@ impl Link {
             certificate_serial: Cell::new(None),
             cleared_keys: Cell::default(),
             publish_watcher: OnceCell::new(),
+            recorder: OnceCell::new(),
+            recorded_offset: Cell::new(0),
         }
     }
 

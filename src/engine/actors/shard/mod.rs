@@ -27,7 +27,7 @@
 //! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
 //! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
 //! - [`receive_buffers`] and [`send_limits`] account for the kernel's buffers.
-//! - [`taps`] traces the packets of selected connections.
+//! - [`taps`] traces the packets of selected connections, and [`recording`] keeps the last messages of devices.
 //!
 //! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
 //!
@@ -73,6 +73,7 @@ mod publish_pace;
 mod queueing;
 mod reading;
 mod receive_buffers;
+mod recording;
 mod resumption;
 mod revocation_scan;
 mod sample;

@@ -186,12 +186,13 @@ impl ShardState {
         self.wheel.now()
     }
 
-    /// Invalidates the cached time before a new batch of packets is handled.
+    /// Invalidates the cached time before a new batch of packets is handled or written.
     pub fn start_chunk(&mut self) {
         self.time = None;
     }
 
     /// The current time, read at most once per batch of packets.
+    #[inline]
     pub fn time(&mut self) -> Timestamp {
         *self.time.get_or_insert_with(clock::now)
     }
@@ -241,6 +242,9 @@ impl ShardState {
         let Some(outbox) = self.get(LocalSlot::from(slot)) else { return };
         let mut ended = std::mem::replace(outbox, Outbox::free(slot.generation.wrapping_add(1)));
         self.bytes -= ended.bytes();
+        if let Some(recorder) = ended.link.as_ref().and_then(|link| link.recorder.get()) {
+            recorder.borrow_mut().return_list(self.time());
+        }
         if let Some(feed) = &mut ended.feed {
             self.feeds().end(feed);
         }

@@ -117,7 +117,7 @@ impl Catalog {
     fn change(&mut self, at: Timestamp, change: Change, events: &mut Vec<Event>) -> Changed {
         match change {
             Change::CreateRegistry(input) => self.create_registry(at, input, events),
-            Change::UpdateRegistry(input) => self.update_registry(input, events),
+            Change::UpdateRegistry(input) => self.update_registry(at, input, events),
             Change::DeleteRegistry { id } => self.delete_registry(id, events),
             Change::DisableRegistry { id } => self.disable_registry(id, events),
             Change::EnableRegistry { id } => self.enable_registry(id),

@@ -167,6 +167,8 @@ impl Gate {
     /// disabled outside a fleet file counts as a deletion.
     /// Before: only deleted devices and credentials left a trace.
     pub const WRITERS: Self = Self::since(12);
+    /// A registry that a fleet file creates keeps its devices' reports as recent messages. Before, it kept nothing.
+    pub const RECENT_MESSAGES: Self = Self::since(12);
     /// A deleted password also leaves a tombstone for its hash.
     /// Before: only for its name, which a later password could use and lose by a prune.
     pub const HASH_TOMBSTONES: Self = Self::since(12);

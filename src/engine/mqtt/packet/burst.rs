@@ -56,17 +56,19 @@ impl<'a> Burst<'a> {
     }
 
     /// The burst at the start of `input`. It ends before the first packet that does not match, or is incomplete or
-    /// malformed; [`super::decode_next_packet`] then handles that packet and reports any error.
+    /// malformed; [`super::decode_next_packet`] then handles that packet and reports any error. Also returns the size
+    /// of the burst's last packet.
     #[inline]
-    pub fn read(input: &'a [u8], pattern: &BurstPattern<'_>) -> Option<Self> {
-        let (mut end, mut count) = (0, 0);
+    pub fn read(input: &'a [u8], pattern: &BurstPattern<'_>) -> Option<(Self, usize)> {
+        let (mut end, mut count, mut last_bytes) = (0, 0, 0);
         while end < FULL_BYTES
             && let Some(bytes) = pattern.packet_bytes(&input[end..])
         {
             end += bytes;
             count += 1;
+            last_bytes = bytes;
         }
-        (count > 0).then(|| Self { bytes: &input[..end], count })
+        (count > 0).then(|| (Self { bytes: &input[..end], count }, last_bytes))
     }
 
     /// The packets one by one.
@@ -108,7 +110,8 @@ mod tests {
         ];
         for (name, other) in others {
             let input = [EMPTY, FULL, other, FULL].concat();
-            let burst = Burst::read(&input, &PATTERN).unwrap();
+            let (burst, last_bytes) = Burst::read(&input, &PATTERN).unwrap();
+            assert_eq!(last_bytes, FULL.len());
             assert_eq!((burst.count, burst.packets().collect()), (2, vec![EMPTY, FULL]), "{name}");
         }
     }
@@ -125,12 +128,12 @@ mod tests {
         let pattern = BurstPattern { version: Version::V5, ..PATTERN };
         let plain: &[u8] = b"\x30\x07\0\x01a\0xyz";
         for other in [b"\x30\x06\0\x01a\x02\x01\x01", EMPTY] {
-            assert_eq!(Burst::read(&[plain, other].concat(), &pattern).unwrap().bytes, plain);
+            assert_eq!(Burst::read(&[plain, other].concat(), &pattern).unwrap().0.bytes, plain);
         }
     }
 
     #[test]
     fn burst_size_is_bounded() {
-        assert_eq!(Burst::read(&FULL.repeat(FULL_BYTES), &PATTERN).unwrap().bytes.len(), FULL_BYTES);
+        assert_eq!(Burst::read(&FULL.repeat(FULL_BYTES), &PATTERN).unwrap().0.bytes.len(), FULL_BYTES);
     }
 }

@@ -3,8 +3,8 @@
 //! Decoding borrows from the frame and never allocates. Encoding appends to a buffer; when it fails, nothing
 //! was appended.
 //!
-//! Reading order: [`connect`], [`publish`] with [`burst`], [`acknowledge`], [`subscribe`], [`unsubscribe`],
-//! [`control`].
+//! Reading order: [`connect`], [`publish`] with [`burst`] and [`outline`], [`acknowledge`], [`subscribe`],
+//! [`unsubscribe`], [`control`].
 
 use crate::mqtt::frame::Frame;
 use crate::mqtt::packet_type::PacketType;
@@ -12,6 +12,7 @@ use crate::mqtt::version::Version;
 use crate::mqtt::violation::Violation;
 
 pub mod connect;
+pub mod outline;
 pub mod publish;
 
 pub mod acknowledge;

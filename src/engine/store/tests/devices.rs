@@ -142,7 +142,7 @@ fn every_command_reads_back_and_so_does_every_state_on_the_way() {
 #[test]
 fn the_defaults_of_format_11_read_back() {
     let Change::CreateRegistry(mut registry) = sample::create_registry("new") else { unreachable!() };
-    registry.settings = SpaceSettingsPatch::default().for_new_registry();
+    registry.settings = SpaceSettingsPatch::default().for_new_registry(false);
     let decisions = Command::DecideStrictness(vec![([1; 32], true), ([2; 32], false)]);
     for command in [mutate("create", Change::CreateRegistry(registry)), decisions] {
         assert_eq!(sample::decode_up_to(wire::encode_command(&command, 11), 11), Ok(command));

@@ -20,6 +20,7 @@ use crate::domain::queue::policy::{LimitSetting, QueueSettings};
 use crate::domain::queue::{QueueId, QueueLimits};
 use crate::domain::running_time::{ExpiryPause, RunningInstant};
 use crate::domain::session::{DisplacementCandidate, Persistence, Session, SessionId, Will};
+use crate::domain::recent_messages::KeptMessages;
 use crate::domain::silent_after::SilentAfter;
 use crate::domain::stamp::Stamp;
 use crate::domain::subscription::{SubscriptionStarts, Subscriptions};
@@ -78,12 +79,17 @@ pub(super) fn settings_to_wire(settings: &SpaceSettings) -> Option<pb::SessionSe
         strict_topics: settings.topics.strict_topics.then_some(true),
         silent_after: (!settings.silent_after.is_off()).then(|| settings.silent_after.clone()),
         sessions_per_device: Some(settings.sessions_per_device).filter(|max| *max > 0),
+        recent_messages: Some(settings.recent_messages.kept).filter(|kept| *kept != KeptMessages::None),
     };
-    settings_patch_to_wire(&patch).filter(|_| *settings != SpaceSettings::default())
+    let stored = settings_patch_to_wire(&patch).filter(|_| *settings != SpaceSettings::default())?;
+    Some(pb::SessionSettings { recent_messages_since: settings.recent_messages.since.nanoseconds, ..stored })
 }
 
 pub(super) fn settings_from_wire(settings: Option<pb::SessionSettings>) -> Result<SpaceSettings, WireError> {
-    Ok(SpaceSettings::default().patched(&settings_patch_from_wire(settings)?))
+    let since = settings.as_ref().map_or(0, |stored| stored.recent_messages_since);
+    let mut settings = SpaceSettings::default().patched(&settings_patch_from_wire(settings)?);
+    settings.recent_messages.since = Timestamp::from_nanoseconds(since);
+    Ok(settings)
 }
 
 /// `auto` is stored as its guaranteed values, which were the defaults up to format 10.
@@ -128,6 +134,8 @@ pub(super) fn settings_patch_to_wire(patch: &SpaceSettingsPatch) -> Option<pb::S
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
         silent_after: patch.silent_after.as_ref().map(ToString::to_string),
+        recent_messages: patch.recent_messages.map(|kept| kept.as_str().to_owned()),
+        recent_messages_since: 0,
         sessions_per_device: patch.sessions_per_device,
     })
 }
@@ -138,6 +146,7 @@ pub(super) fn settings_patch_from_wire(
     let patch = patch.unwrap_or_default();
     let support_commands = patch.support_commands.map(|it| SupportCommands::new(&it.filters)).transpose();
     let silent_after = patch.silent_after.as_deref().map(str::parse::<SilentAfter>).transpose();
+    let recent_messages = patch.recent_messages.as_deref().map(str::parse::<KeptMessages>).transpose();
     Ok(SpaceSettingsPatch {
         expiry_s: patch.expiry_s,
         device_queue: queue_from_wire(patch.device_queue, QueueLimits::DEVICE),
@@ -149,6 +158,7 @@ pub(super) fn settings_patch_from_wire(
         private_monitoring: patch.private_monitoring,
         strict_topics: patch.strict_topics,
         silent_after: silent_after.map_err(|_| WireError::Malformed { field: "silent_after" })?,
+        recent_messages: recent_messages.map_err(|_| WireError::Malformed { field: "recent_messages" })?,
         sessions_per_device: patch.sessions_per_device,
     })
 }

@@ -67,6 +67,7 @@ impl Catalog {
 
     pub(in crate::domain::catalog) fn update_registry(
         &mut self,
+        at: Timestamp,
         input: UpdateRegistry,
         events: &mut Vec<Event>,
     ) -> Changed {
@@ -77,6 +78,7 @@ impl Catalog {
         self.check_strict_topics(&input.id, input.attributes.sessions.strict_topics, None)?;
         self.check_expiry_settings(&input.id, &input.attributes.sessions)?;
         self.patch_attributes(id, scope, &mut registry.attributes, input.attributes, log_options)?;
+        registry.attributes.sessions.recent_messages.note_change(sessions.recent_messages.kept, at);
         let registry = Arc::new(registry);
         self.replace_registry_record(&registry);
         self.settings_changed(SpaceId::Registry(input.id.clone()), &sessions, events);

@@ -21,6 +21,7 @@ pub enum SpaceSetting {
     StrictTopics,
     SilentAfter,
     SessionsPerDevice,
+    RecentMessages,
     DeviceQueueMessages,
     DeviceQueueBytes,
     DeviceQueueAge,
@@ -42,6 +43,7 @@ impl SpaceSetting {
             Self::StrictTopics => "strict_topics",
             Self::SilentAfter => "silent_after",
             Self::SessionsPerDevice => "sessions_per_device",
+            Self::RecentMessages => "recent_messages",
             Self::DeviceQueueMessages => "device_queue.messages",
             Self::DeviceQueueBytes => "device_queue.bytes",
             Self::DeviceQueueAge => "device_queue.age",
@@ -80,6 +82,7 @@ impl SpaceSettings {
             topics,
             silent_after,
             sessions_per_device,
+            recent_messages,
         } = self;
         let TopicSettings { private_monitoring, strict_topics } = topics;
         let [device_messages, device_bytes, device_age] = limit_texts(*device_queue);
@@ -94,6 +97,7 @@ impl SpaceSettings {
             (SpaceSetting::StrictTopics, strict_topics.to_string()),
             (SpaceSetting::SilentAfter, silent_after.to_string()),
             (SpaceSetting::SessionsPerDevice, sessions_per_device.to_string()),
+            (SpaceSetting::RecentMessages, recent_messages.kept.as_str().to_owned()),
             (SpaceSetting::DeviceQueueMessages, device_messages),
             (SpaceSetting::DeviceQueueBytes, device_bytes),
             (SpaceSetting::DeviceQueueAge, device_age),
@@ -122,6 +126,7 @@ impl SpaceSettings {
             strict_topics: Some(self.topics.strict_topics),
             silent_after: Some(self.silent_after.clone()),
             sessions_per_device: Some(self.sessions_per_device),
+            recent_messages: Some(self.recent_messages.kept),
         }
     }
 
@@ -154,6 +159,7 @@ impl SpaceSettingsPatch {
             SpaceSetting::PrivateMonitoring => self.private_monitoring = other.private_monitoring,
             SpaceSetting::StrictTopics => self.strict_topics = other.strict_topics,
             SpaceSetting::SessionsPerDevice => self.sessions_per_device = other.sessions_per_device,
+            SpaceSetting::RecentMessages => self.recent_messages = other.recent_messages,
             SpaceSetting::DeviceQueueMessages => {
                 self.device_queue.messages_max = other.device_queue.messages_max
             }
@@ -214,6 +220,7 @@ mod tests {
             strict_topics: Some(true),
             silent_after: Some("120m".parse().unwrap()),
             sessions_per_device: Some(50),
+            recent_messages: Some("all".parse().unwrap()),
         };
         let changes = SpaceSettings::default().changes(&patch);
         let lines: Vec<_> = changes.iter().map(|(it, _, after)| format!("{}: {after}", it.key())).collect();
@@ -227,6 +234,7 @@ mod tests {
             "strict_topics: true",
             "silent_after: 2h",
             "sessions_per_device: 50",
+            "recent_messages: all",
             "device_queue.messages: unlimited",
             "device_queue.bytes: 1KiB",
             "device_queue.age: 1s",

@@ -3,6 +3,7 @@
 
 use crate::domain::queue::QueueLimits;
 use crate::domain::queue::policy::{LimitSetting, QueuePolicy, QueueSettings};
+use crate::domain::recent_messages::{KeptMessages, RecentPolicy};
 use crate::domain::silent_after::SilentAfter;
 use crate::domain::support_commands::SupportCommands;
 use crate::domain::topic_settings::TopicSettings;
@@ -31,6 +32,8 @@ pub struct SpaceSettings {
     pub silent_after: SilentAfter,
     /// Registries only: the persistent sessions of one device. 0 means the cluster's quota. From format 11 on.
     pub sessions_per_device: u32,
+    /// Registries only. From format 12 on.
+    pub recent_messages: RecentPolicy,
 }
 
 impl Default for SpaceSettings {
@@ -63,6 +66,8 @@ pub struct SpaceSettingsPatch {
     pub silent_after: Option<SilentAfter>,
     /// Registries only. Lowering it deletes no session.
     pub sessions_per_device: Option<u32>,
+    /// Registries only. Lowering it erases the lists of the registry's devices.
+    pub recent_messages: Option<KeptMessages>,
 }
 
 impl SpaceSettingsPatch {
@@ -76,15 +81,17 @@ impl SpaceSettingsPatch {
     }
 
     /// Adds the defaults of a new registry. They travel in the command that creates the registry, because
-    /// [`SpaceSettings::default`] decodes stored data and must never change.
+    /// [`SpaceSettings::default`] decodes stored data and must never change. `has_recent_messages` says whether the
+    /// data format has that setting.
     #[must_use]
-    pub fn for_new_registry(self) -> Self {
+    pub fn for_new_registry(self, has_recent_messages: bool) -> Self {
         let rejects_expired = self.reject_expired_certificates.unwrap_or(true);
         Self {
             reject_expired_certificates: Some(rejects_expired),
             disconnect_expired_certificates: self.disconnect_expired_certificates.or(Some(rejects_expired)),
             private_monitoring: self.private_monitoring.or(Some(true)),
             strict_topics: self.strict_topics.or(Some(true)),
+            recent_messages: self.recent_messages.or(has_recent_messages.then_some(KeptMessages::Reports)),
             ..self
         }
     }
@@ -119,6 +126,7 @@ impl SpaceSettings {
             topics: TopicSettings { private_monitoring: false, strict_topics: false },
             silent_after: SilentAfter::OFF,
             sessions_per_device: 0,
+            recent_messages: RecentPolicy::OFF,
         }
     }
 
@@ -166,6 +174,10 @@ impl SpaceSettings {
             },
             silent_after: patch.silent_after.as_ref().unwrap_or(&self.silent_after).clone(),
             sessions_per_device: patch.sessions_per_device.unwrap_or(self.sessions_per_device),
+            recent_messages: RecentPolicy {
+                kept: patch.recent_messages.unwrap_or(self.recent_messages.kept),
+                ..self.recent_messages
+            },
         }
     }
 }

@@ -210,16 +210,20 @@ impl Catalog {
         }
         put_log_options(&mut registry.attributes.log_options, log_options, found);
         attributes.put_refused_publish(&mut registry.attributes, found);
+        let has_recent_messages = self.has(Gate::RECENT_MESSAGES);
         if before.is_none() && self.has(Gate::PUT_DEFAULTS) {
-            let initial = attributes.sessions.clone().for_new_registry();
+            let initial = attributes.sessions.clone().for_new_registry(has_recent_messages);
             registry.attributes.sessions = registry.attributes.sessions.patched(&initial);
         }
-        let defaults = SpaceSettingsPatch::default().for_new_registry();
+        let defaults = SpaceSettingsPatch::default().for_new_registry(has_recent_messages);
         attributes.put_settings(
             &mut registry.attributes.sessions,
             before.is_none().then_some(&defaults),
             found,
         );
+        if let Some(before) = before.map(|it| it.attributes.sessions.recent_messages.kept) {
+            registry.attributes.sessions.recent_messages.note_change(before, at);
+        }
         Ok(Entity::Registry(before.cloned(), Arc::new(registry)))
     }
 
