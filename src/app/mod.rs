@@ -272,7 +272,18 @@ pub async fn start(
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
     let (outputs, history) = (conditions.outputs, conditions.history);
-    Ok(RunningNode { environment, store, drain, outputs, history, recent_file, listeners, arbiters, service, acceptor })
+    Ok(RunningNode {
+        environment,
+        store,
+        drain,
+        outputs,
+        history,
+        recent_file,
+        listeners,
+        arbiters,
+        service,
+        acceptor,
+    })
 }
 
 impl RunningNode {

@@ -137,7 +137,9 @@ fn registry(command: &RegistryCommand) -> CommandEffect {
 fn device(command: &DeviceCommand) -> CommandEffect {
     use DeviceCommand as C;
     match command {
-        C::Get(_) | C::List { .. } | C::Why(_) | C::Messages(_) | C::Find(_) | C::Logs(_) | C::Rights(_) => Reads,
+        C::Get(_) | C::List { .. } | C::Why(_) | C::Messages(_) | C::Find(_) | C::Logs(_) | C::Rights(_) => {
+            Reads
+        }
         C::Create(_)
         | C::Update(_)
         | C::AddLabels(_)

@@ -7794,7 +7794,7 @@ impl ::prost::Name for NodeMemory {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemoryPartUsage {
     /// `devices`, `credentials`, `sessions`, `stored_messages`, `commands`, `rollouts`, `operation_history`,
-    /// `connections`, `queues`, `caches`, or `other` for the rest of the memory in use. Later releases may add parts.
+    /// `connections`, `queues`, `recent_messages`, `caches`, or `other` for the rest of the memory in use. Later releases may add parts.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]

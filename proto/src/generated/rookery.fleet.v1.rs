@@ -564,6 +564,11 @@ pub struct Settings {
     /// applications. Needs data format 11.
     #[prost(uint32, optional, tag = "350")]
     pub sessions_per_device: ::core::option::Option<u32>,
+    /// Registries only. What the nodes keep of each device's last messages, for `MessageService.ListRecent`: `none`,
+    /// `reports` (both directions, but only the payloads that the device sent) or `all`. New registries have `reports`.
+    /// Lowering the value erases what was kept. Any value but `none` needs data format 12.
+    #[prost(string, optional, tag = "510")]
+    pub recent_messages: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Settings {
     const NAME: &'static str = "Settings";
@@ -1250,6 +1255,9 @@ pub struct Registry {
     /// As in `Settings`. An export omits it while it is 0.
     #[prost(uint32, optional, tag = "350")]
     pub sessions_per_device: ::core::option::Option<u32>,
+    /// As in `Settings`.
+    #[prost(string, optional, tag = "510")]
+    pub recent_messages: ::core::option::Option<::prost::alloc::string::String>,
     /// The complete list of topic rules.
     #[prost(message, optional, tag = "20")]
     pub rules: ::core::option::Option<RuleList>,
@@ -3011,6 +3019,12 @@ pub struct DeviceStatus {
     /// The names of the device's active alarms.
     #[prost(string, repeated, tag = "360")]
     pub alarms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The last recent message from the device, and the last one to it, without their payloads. Absent unless the caller
+    /// has the READER role.
+    #[prost(message, optional, tag = "510")]
+    pub last_in: ::core::option::Option<super::super::messages::v1::RecentMessage>,
+    #[prost(message, optional, tag = "511")]
+    pub last_out: ::core::option::Option<super::super::messages::v1::RecentMessage>,
 }
 /// Nested message and enum types in `DeviceStatus`.
 pub mod device_status {

@@ -253,6 +253,115 @@ impl ::prost::Name for DeleteStoredResponse {
         "type.googleapis.com/rookery.messages.v1.DeleteStoredResponse".into()
     }
 }
+/// Selects a device.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRecentRequest {
+    #[prost(string, tag = "1")]
+    pub device_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListRecentRequest {
+    const NAME: &'static str = "ListRecentRequest";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.ListRecentRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.ListRecentRequest".into()
+    }
+}
+/// A device's last messages.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRecentResponse {
+    /// The newest 20 of each direction, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<RecentMessage>,
+    /// The gaps that could hide any of those, oldest first. A node that was removed from the cluster leaves no gap.
+    #[prost(message, repeated, tag = "2")]
+    pub gaps: ::prost::alloc::vec::Vec<RecentGap>,
+    /// When the device last published, as in `DeviceStatus`.
+    #[prost(message, optional, tag = "3")]
+    pub last_report_time: ::core::option::Option<::prost_types::Timestamp>,
+}
+impl ::prost::Name for ListRecentResponse {
+    const NAME: &'static str = "ListRecentResponse";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.ListRecentResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.ListRecentResponse".into()
+    }
+}
+/// A message from or to a device. If the previous message was rejected only later, for example by a quota, a further
+/// entry has nothing but the `rejection`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentMessage {
+    #[prost(message, optional, tag = "1")]
+    pub at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// `in` from the device, or `out`. A message is `out` once it is written to the connection, even if it never arrives.
+    #[prost(string, tag = "3")]
+    pub direction: ::prost::alloc::string::String,
+    /// As on the wire, with an MQTT 5 topic alias resolved. The first 256 bytes.
+    #[prost(string, tag = "4")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "5")]
+    pub qos: u32,
+    #[prost(bool, tag = "6")]
+    pub retain: bool,
+    /// The first 1024 bytes, or fewer if memory is short. Empty for `out`, unless `recent_messages` is `all`.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub payload: ::prost::bytes::Bytes,
+    /// The size of the whole payload.
+    #[prost(uint32, tag = "8")]
+    pub payload_bytes: u32,
+    /// Why the message was rejected or left unacknowledged, in English. The wording may change.
+    #[prost(string, tag = "9")]
+    pub rejection: ::prost::alloc::string::String,
+    /// `gateway` or `api`, if the device did not publish the message itself.
+    #[prost(string, tag = "10")]
+    pub via: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RecentMessage {
+    const NAME: &'static str = "RecentMessage";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.RecentMessage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.RecentMessage".into()
+    }
+}
+/// Messages up to a certain time may be missing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentGap {
+    /// `rate`: messages of a flood were skipped. `memory`: the node dropped or skipped messages for lack of room.
+    /// `restart`: the node crashed, or was restored. `unreachable`: the node did not answer. `off`: the registry kept
+    /// nothing, or erased its lists.
+    #[prost(string, tag = "1")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub until: ::core::option::Option<::prost_types::Timestamp>,
+    /// For `rate`, the number of skipped messages.
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+    /// `in` or `out`; empty if both may lack messages.
+    #[prost(string, tag = "5")]
+    pub direction: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RecentGap {
+    const NAME: &'static str = "RecentGap";
+    const PACKAGE: &'static str = "rookery.messages.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.messages.v1.RecentGap".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.messages.v1.RecentGap".into()
+    }
+}
 /// Selects the clients to trace. At least one condition is required, and all given conditions must hold.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TraceRequest {
@@ -682,6 +791,35 @@ pub mod message_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Lists a device's last 20 messages in each direction, from all nodes and for up to seven days. This is evidence for
+        /// support, not storage: `gaps` says what may be missing. Fails with FAILED_PRECONDITION for an application, and if the
+        /// registry's `recent_messages` is `none`.
+        pub async fn list_recent(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRecentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRecentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.messages.v1.MessageService/ListRecent",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.messages.v1.MessageService", "ListRecent"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Deletes stored messages, up to 1000 in one call. Subscribers get an empty message, as when a client deletes one.
         pub async fn delete_stored(
             &mut self,
@@ -734,6 +872,13 @@ pub mod message_service_server {
         crate::server::UnaryCodec::new()
     }
     #[inline(never)]
+    fn list_recent_codec() -> crate::server::UnaryCodec<
+        super::ListRecentRequest,
+        super::ListRecentResponse,
+    > {
+        crate::server::UnaryCodec::new()
+    }
+    #[inline(never)]
     fn delete_stored_codec() -> crate::server::UnaryCodec<
         super::DeleteStoredRequest,
         super::DeleteStoredResponse,
@@ -779,6 +924,15 @@ pub mod message_service_server {
             request: Request<super::ReadStoredRequest>,
         ) -> impl Future<
             Output = Result<Response<super::ReadStoredResponse>, Status>,
+        > + Send;
+        /// Lists a device's last 20 messages in each direction, from all nodes and for up to seven days. This is evidence for
+        /// support, not storage: `gaps` says what may be missing. Fails with FAILED_PRECONDITION for an application, and if the
+        /// registry's `recent_messages` is `none`.
+        fn list_recent(
+            &self,
+            request: Request<super::ListRecentRequest>,
+        ) -> impl Future<
+            Output = Result<Response<super::ListRecentResponse>, Status>,
         > + Send;
         /// Deletes stored messages, up to 1000 in one call. Subscribers get an empty message, as when a client deletes one.
         fn delete_stored(
@@ -855,6 +1009,12 @@ pub mod message_service_server {
                     call.unary(
                         read_stored_codec(),
                         |it, request| async move { it.read_stored(request).await },
+                    )
+                }
+                "/rookery.messages.v1.MessageService/ListRecent" => {
+                    call.unary(
+                        list_recent_codec(),
+                        |it, request| async move { it.list_recent(request).await },
                     )
                 }
                 "/rookery.messages.v1.MessageService/DeleteStored" => {

@@ -525,6 +525,12 @@ pub struct SessionSettings {
     /// 0 means the cluster's quota, and a snapshot omits it. From format 11 on.
     #[prost(uint32, optional, tag = "350")]
     pub sessions_per_device: ::core::option::Option<u32>,
+    /// `none`, `reports` or `all`. A snapshot omits `none`. From format 12 on.
+    #[prost(string, optional, tag = "510")]
+    pub recent_messages: ::core::option::Option<::prost::alloc::string::String>,
+    /// When `recent_messages` was last lowered or turned on. Commands omit it. From format 12 on.
+    #[prost(fixed64, tag = "511")]
+    pub recent_messages_since: u64,
 }
 /// Nested message and enum types in `SessionSettings`.
 pub mod session_settings {

@@ -26,8 +26,8 @@ use super::attributes::{labels, labels_to_pb, topic_aliases, topic_aliases_to_pb
 use super::authority::authority;
 use super::rule::{rule, rules_of_request};
 use super::settings::{
-    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
-    support_commands,
+    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch,
+    silent_after, support_commands,
 };
 use super::timestamp;
 use crate::api::credential::read_certificate;

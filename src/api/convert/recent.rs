@@ -45,11 +45,22 @@ fn message_to_pb(message: &RecentMessage<'_>) -> pb::RecentMessage {
 }
 
 fn gap_to_pb(RecentGap { cause, until, count }: RecentGap) -> pb::RecentGap {
-    pb::RecentGap { cause: cause.as_str().to_owned(), until: Some(timestamp(until)), count, ..pb::RecentGap::default() }
+    pb::RecentGap {
+        cause: cause.as_str().to_owned(),
+        until: Some(timestamp(until)),
+        count,
+        ..pb::RecentGap::default()
+    }
 }
 
-pub fn timeline_message(TimelineMessage { node, direction, message }: &TimelineMessage<'_>) -> pb::RecentMessage {
-    pb::RecentMessage { node: (*node).to_owned(), direction: direction.as_str().to_owned(), ..message_to_pb(message) }
+pub fn timeline_message(
+    TimelineMessage { node, direction, message }: &TimelineMessage<'_>,
+) -> pb::RecentMessage {
+    pb::RecentMessage {
+        node: (*node).to_owned(),
+        direction: direction.as_str().to_owned(),
+        ..message_to_pb(message)
+    }
 }
 
 pub fn timeline_gap(&TimelineGap { node, direction, gap }: &TimelineGap<'_>) -> pb::RecentGap {
@@ -76,7 +87,8 @@ pub fn sequence_to_pb<'a>(
 /// The sequences of the rings that have any entry.
 pub fn rings_to_pb(rings: &RingPair, omits_payloads: bool) -> impl Iterator<Item = RecentSequence> {
     let rings = MessageDirection::BOTH.into_iter().zip(rings);
-    let sequences = rings.map(move |(direction, ring)| sequence_to_pb(Some(direction), ring.entries(), omits_payloads));
+    let sequences =
+        rings.map(move |(direction, ring)| sequence_to_pb(Some(direction), ring.entries(), omits_payloads));
     sequences.filter(|sequence| !sequence.entries.is_empty())
 }
 
@@ -110,7 +122,11 @@ pub fn sequence_from_pb<'a>(node: &'a str, sequence: &'a RecentSequence) -> Entr
 }
 
 pub fn device_to_pb(device: &DeviceId, registry: &RegistryId, created_at: Timestamp) -> RecentDevice {
-    RecentDevice { id: device.to_string(), registry_id: registry.to_string(), created_at: created_at.nanoseconds }
+    RecentDevice {
+        id: device.to_string(),
+        registry_id: registry.to_string(),
+        created_at: created_at.nanoseconds,
+    }
 }
 
 /// `index` is that of the catalog that has `policy`.

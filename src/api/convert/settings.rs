@@ -91,7 +91,9 @@ pub fn support_commands(
 /// # Errors
 /// If the text is not one of its values.
 pub fn recent_messages(text: Option<&str>) -> Result<Option<KeptMessages>, FieldViolation> {
-    text.map(str::parse::<KeptMessages>).transpose().map_err(|error| FieldViolation::new("recent_messages", error))
+    text.map(str::parse::<KeptMessages>)
+        .transpose()
+        .map_err(|error| FieldViolation::new("recent_messages", error))
 }
 
 fn limits_patch(field: &str, limits: pb::QueueLimits) -> Result<QueueLimitsPatch, FieldViolation> {

@@ -27,7 +27,9 @@ struct RecentInquiry {
 impl RecentInquiry {
     fn new(catalog: &Catalog, device: &Device, omits_payloads: bool) -> Result<Self, Status> {
         if device.device_type.is_application() {
-            return Err(Status::failed_precondition("recent messages are kept only for devices, not for applications"));
+            return Err(Status::failed_precondition(
+                "recent messages are kept only for devices, not for applications",
+            ));
         }
         let registry = &device.registry_id;
         let policy = catalog.registry(registry.as_str()).map(|it| it.attributes.sessions.recent_messages);
@@ -48,11 +50,12 @@ impl RecentInquiry {
 
     async fn run(self, backend: &Backend) -> pb::ListRecentResponse {
         let question = question::Question::RecentMessages(self.question);
-        let ClusterAnswers { responses, silent_nodes } = ask_all(&*backend.operators, &question, |answer| match answer {
-            answer::Answer::RecentMessages(found) => Some(found),
-            _ => None,
-        })
-        .await;
+        let ClusterAnswers { responses, silent_nodes } =
+            ask_all(&*backend.operators, &question, |answer| match answer {
+                answer::Answer::RecentMessages(found) => Some(found),
+                _ => None,
+            })
+            .await;
         let (now, mut sequences) = (clock::now(), Vec::new());
         for (node, found) in &responses {
             sequences.extend(found.sequences.iter().map(|sequence| recent::sequence_from_pb(node, sequence)));
@@ -80,7 +83,11 @@ pub async fn list(backend: &Backend, device_id: &str) -> Result<pb::ListRecentRe
 }
 
 /// A device's last message in each direction, without payloads. Empty unless the caller may read messages.
-pub async fn last_messages(backend: &Backend, call: &Call, device_id: &str) -> [Option<pb::RecentMessage>; 2] {
+pub async fn last_messages(
+    backend: &Backend,
+    call: &Call,
+    device_id: &str,
+) -> [Option<pb::RecentMessage>; 2] {
     let inquiry = backend.catalog.read(|catalog| {
         let device = catalog.device(device_id)?;
         let folder = &catalog.registry(device.registry_id.as_str())?.attributes.folder_id;
@@ -92,5 +99,6 @@ pub async fn last_messages(backend: &Backend, call: &Call, device_id: &str) -> [
     if !messages.is_empty() {
         call.audit.read_payloads_of(device_id);
     }
-    MessageDirection::BOTH.map(|direction| messages.iter().rfind(|it| it.direction == direction.as_str()).cloned())
+    MessageDirection::BOTH
+        .map(|direction| messages.iter().rfind(|it| it.direction == direction.as_str()).cloned())
 }

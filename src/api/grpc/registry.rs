@@ -4,8 +4,8 @@ use rookery_engine::domain::catalog::{
     Change, CreateRegistry, NewExport, Owner, PageRequest, Resource, SpaceSettingsPatch, UpdateRegistry,
 };
 use rookery_engine::domain::id::{ExportId, FolderId, RegistryId};
-use rookery_engine::store::fresh_id;
 use rookery_engine::store::Feature;
+use rookery_engine::store::fresh_id;
 use rookery_proto::yandex::cloud::iot::devices::v1::{self as pb, registry_service_server::RegistryService};
 use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
@@ -107,7 +107,8 @@ impl RegistryService for RegistryApi {
             log_options,
             credentials,
             session_expiry_s: 0,
-            settings: SpaceSettingsPatch::default().for_new_registry(self.backend.catalog.supports(Feature::RECENT_MESSAGES)),
+            settings: SpaceSettingsPatch::default()
+                .for_new_registry(self.backend.catalog.supports(Feature::RECENT_MESSAGES)),
         });
         self.backend.mutate(call, change).await
     }

@@ -9,8 +9,8 @@ use tonic::{Request, Response, Status};
 
 use super::call::{Backend, accept};
 use crate::api::convert::settings::{
-    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch, silent_after,
-    support_commands,
+    limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch,
+    silent_after, support_commands,
 };
 use crate::api::discarding;
 use crate::api::error::ApiError;

@@ -22,7 +22,9 @@ use rookery_proto::rookery::node::v1::saved_recent_record::{Header, List, Record
 use rookery_proto::rookery::node::v1::{NodeRecentMessages, SavedRecentRecord};
 use sha2::{Digest as _, Sha256};
 
-use crate::api::convert::recent::{device_to_pb, rings_to_pb, sequence_from_pb, setting_from_pb, setting_to_pb};
+use crate::api::convert::recent::{
+    device_to_pb, rings_to_pb, sequence_from_pb, setting_from_pb, setting_to_pb,
+};
 use crate::app::file_access;
 use crate::pki::files;
 
@@ -56,7 +58,9 @@ impl RecentFile {
             return Self { path, is_continued: true };
         }
         let (source, filled, header) = (path.clone(), Arc::clone(table), header_of(store));
-        let loaded = file_access::run(&path, move || read(BufReader::new(File::open(source)?), &filled, &header)).await;
+        let loaded =
+            file_access::run(&path, move || read(BufReader::new(File::open(source)?), &filled, &header))
+                .await;
         if let Err(error) = &loaded {
             table.clear();
             if error.kind() != io::ErrorKind::NotFound {
@@ -85,10 +89,12 @@ impl RecentFile {
             return;
         }
         let begun = clock::monotonic();
-        let write_time = deadline.saturating_duration_since(begun).saturating_sub(FLUSH_WAIT).max(WRITE_TIME_MIN);
+        let write_time =
+            deadline.saturating_duration_since(begun).saturating_sub(FLUSH_WAIT).max(WRITE_TIME_MIN);
         let (path, table, header) = (self.path.clone(), Arc::clone(&environment.recent), header_of(store));
         let has_time = move || begun.elapsed() < write_time;
-        let saving = file_access::run(&self.path, move || replace(&path, |out| write(out, &table, header, has_time)));
+        let saving =
+            file_access::run(&self.path, move || replace(&path, |out| write(out, &table, header, has_time)));
         let saved = tokio::time::timeout(write_time + FLUSH_WAIT, saving).await;
         if let Err(error) = saved.unwrap_or_else(|late| Err(late.into())) {
             tracing::warn!(path = %self.path.display(), %error, "the recent messages of devices cannot be saved");
@@ -111,7 +117,8 @@ fn delete(path: &Path) -> io::Result<()> {
 
 fn replace(path: &Path, fill: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> io::Result<()> {
     let temporary = temporary(path);
-    let mut out = BufWriter::new(OpenOptions::new().write(true).create_new(true).mode(files::SECRET).open(&temporary)?);
+    let mut out =
+        BufWriter::new(OpenOptions::new().write(true).create_new(true).mode(files::SECRET).open(&temporary)?);
     let written = fill(&mut out).and_then(|()| out.flush()).and_then(|()| out.get_ref().sync_all());
     written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     path.parent().map_or(Ok(()), files::sync_directory)
@@ -126,7 +133,12 @@ fn put(out: &mut impl Write, checksum: &mut Sha256, record: Record) -> io::Resul
     Ok(())
 }
 
-fn write(out: &mut impl Write, table: &RecentTable, header: Header, has_time: impl Fn() -> bool) -> io::Result<()> {
+fn write(
+    out: &mut impl Write,
+    table: &RecentTable,
+    header: Header,
+    has_time: impl Fn() -> bool,
+) -> io::Result<()> {
     let mut checksum = Sha256::new();
     put(out, &mut checksum, Record::Header(header))?;
     for account in table.accounts() {
@@ -181,9 +193,11 @@ fn read(mut input: impl Read, table: &RecentTable, own: &Header) -> io::Result<(
             // A later release may add records.
             Some(Record::Header(_)) | None => {}
             Some(Record::Registry(registry)) => {
-                let (policy, index) = registry.setting.as_ref().and_then(setting_from_pb).ok_or_else(damaged)?;
+                let (policy, index) =
+                    registry.setting.as_ref().and_then(setting_from_pb).ok_or_else(damaged)?;
                 let off_until = Timestamp::from_nanoseconds(registry.off_until);
-                let account = table.account(&RegistryId::new(&registry.id), AdoptedPolicy { policy, off_until, index });
+                let account =
+                    table.account(&RegistryId::new(&registry.id), AdoptedPolicy { policy, off_until, index });
                 account.note_loss(Timestamp::from_nanoseconds(registry.lost_until));
                 accounts.insert(registry.id, account);
             }
@@ -235,7 +249,13 @@ mod tests {
         table.set_restart_until(Timestamp::from_nanoseconds(5));
         owner(&table).account.note_loss(Timestamp::from_nanoseconds(7));
         for at in [10, 11].map(Timestamp::from_nanoseconds) {
-            let message = RecentMessage { at, topic: b"t", payload: b"\xff", payload_bytes: 9, ..RecentMessage::default() };
+            let message = RecentMessage {
+                at,
+                topic: b"t",
+                payload: b"\xff",
+                payload_bytes: 9,
+                ..RecentMessage::default()
+            };
             table.add(&owner(&table), message);
         }
         write(&mut bytes, &table, header(1), || has_time).unwrap();

@@ -47,7 +47,8 @@ pub async fn keep_up(
     let mut has_recalled_lists = false;
     loop {
         rounds.tick().await;
-        let (table, catalog, memory) = (Arc::clone(&environment.recent), environment.catalog.view(), monitor.memory());
+        let (table, catalog, memory) =
+            (Arc::clone(&environment.recent), environment.catalog.view(), monitor.memory());
         let round = spawn_blocking(move || {
             let recalls = upkeep.run(&table, &UpkeepRound { fleet: &catalog, memory, clock: &clock::now });
             (upkeep, recalls)
@@ -80,8 +81,13 @@ async fn fetch_from(shard: &ShardHandle) -> Option<()> {
 ///
 /// # Errors
 /// If the request is incomplete, or a connection's thread does not respond.
-pub async fn answer(environment: &Environment, asked: AskRecentMessages) -> Result<NodeRecentMessages, Status> {
-    let (Some(device), Some((policy, index))) = (asked.device, asked.setting.as_ref().and_then(setting_from_pb)) else {
+pub async fn answer(
+    environment: &Environment,
+    asked: AskRecentMessages,
+) -> Result<NodeRecentMessages, Status> {
+    let (Some(device), Some((policy, index))) =
+        (asked.device, asked.setting.as_ref().and_then(setting_from_pb))
+    else {
         return Err(Status::invalid_argument("the request must have a device and a setting"));
     };
     let table = &environment.recent;
@@ -92,7 +98,8 @@ pub async fn answer(environment: &Environment, asked: AskRecentMessages) -> Resu
     };
     for _ in 0..READINGS_MAX {
         let TableReading { rings, loans, gaps } = table.read(&owner, policy.since, clock::now());
-        let copies = join_all(loans.into_iter().map(|loan| copy(environment, loan)).collect::<Vec<_>>()).await;
+        let copies =
+            join_all(loans.into_iter().map(|loan| copy(environment, loan)).collect::<Vec<_>>()).await;
         if let Some(copies) = copies.into_iter().collect::<Result<Option<Vec<RingPair>>, Status>>()? {
             let mut sequences = vec![sequence_to_pb(None, gaps, false)];
             for rings in copies.iter().chain([&rings]) {

@@ -197,7 +197,10 @@ fn restrictions(
             "disconnect clients with expired certificates",
             turns_on(present.disconnect_expired_certificates, registry.disconnect_expired_certificates),
         ),
-        ("erase the devices' recent messages", kept(&registry.recent_messages).is_some_and(|new| Some(new) < kept(&present.recent_messages))),
+        (
+            "erase the devices' recent messages",
+            kept(&registry.recent_messages).is_some_and(|new| Some(new) < kept(&present.recent_messages)),
+        ),
         ("make monitoring private", turns_on(present.private_monitoring, registry.private_monitoring)),
         (
             "change which topics are built in",

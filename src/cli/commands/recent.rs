@@ -55,22 +55,34 @@ fn line(at: Timestamp, node: &str, text: &str) -> String {
 /// The messages in their order, with each gap before the first message that follows it.
 fn timeline(response: &pb::ListRecentResponse) -> String {
     let (mut gaps, mut out) = (response.gaps.iter().peekable(), String::new());
-    let gap_line = |gap: &pb::RecentGap| line(time(gap.until), &gap.node, &format!("gap  {}", explanation(gap)));
+    let gap_line =
+        |gap: &pb::RecentGap| line(time(gap.until), &gap.node, &format!("gap  {}", explanation(gap)));
     for message in &response.messages {
         while let Some(gap) = gaps.next_if(|gap| time(gap.until) < time(message.at)) {
             out += &gap_line(gap);
         }
-        out += &line(time(message.at), &message.node, &format!("{:<3}  {}", message.direction, summary(message)));
+        out += &line(
+            time(message.at),
+            &message.node,
+            &format!("{:<3}  {}", message.direction, summary(message)),
+        );
     }
     out.extend(gaps.map(gap_line));
     out
 }
 
 /// The lines of `device why` about the last message in each direction.
-pub(super) fn last_messages(last_in: Option<&pb::RecentMessage>, last_out: Option<&pb::RecentMessage>) -> String {
+pub(super) fn last_messages(
+    last_in: Option<&pb::RecentMessage>,
+    last_out: Option<&pb::RecentMessage>,
+) -> String {
     let labeled = [("from", last_in), ("to", last_out)].into_iter().filter_map(|(word, message)| {
         let message = message?;
-        Some(line(time(message.at), &message.node, &format!("last message {word} the device: {}", summary(message))))
+        Some(line(
+            time(message.at),
+            &message.node,
+            &format!("last message {word} the device: {}", summary(message)),
+        ))
     });
     labeled.collect()
 }
@@ -94,7 +106,9 @@ fn payload(message: &pb::RecentMessage) -> String {
         Ok("") => format!("<{size}>"),
         Ok(text) if is_whole => text.to_owned(),
         Err(error) if is_whole || error.error_len().is_some() => format!("<{size} of binary data>"),
-        _ => format!("{}... <{size}>", message.payload.utf8_chunks().next().map_or("", |chunk| chunk.valid())),
+        _ => {
+            format!("{}... <{size}>", message.payload.utf8_chunks().next().map_or("", |chunk| chunk.valid()))
+        }
     }
 }
 
@@ -105,7 +119,12 @@ fn explanation(gap: &pb::RecentGap) -> String {
         _ => "",
     };
     let why = match gap.cause.as_str() {
-        "rate" => return format!("skipped {}{direction}, because of a flood", counted(gap.count.into(), "message")),
+        "rate" => {
+            return format!(
+                "skipped {}{direction}, because of a flood",
+                counted(gap.count.into(), "message")
+            );
+        }
         "memory" => "the node had no room for them (limits.recent_messages_bytes_max)",
         "restart" => "the node crashed, or was restored",
         "unreachable" => "the node is not responding",
@@ -121,7 +140,10 @@ fn missing_report(response: &pb::ListRecentResponse) -> Option<String> {
     let received = response.messages.iter().filter(|message| message.direction == "in");
     let listed_at = received.map(|message| time(message.at)).max().unwrap_or_default();
     (reported_at > listed_at.plus_seconds(REPORT_LAG_S)).then(|| {
-        format!("note: the device last published at {} UTC, but that message is not listed", seconds(&reported_at.rfc3339()))
+        format!(
+            "note: the device last published at {} UTC, but that message is not listed",
+            seconds(&reported_at.rfc3339())
+        )
     })
 }
 
@@ -133,9 +155,22 @@ mod tests {
         Some(prost_types::Timestamp { seconds, nanos: 0 })
     }
 
-    fn message(seconds: i64, direction: &str, payload: &'static [u8], payload_bytes: u32) -> pb::RecentMessage {
+    fn message(
+        seconds: i64,
+        direction: &str,
+        payload: &'static [u8],
+        payload_bytes: u32,
+    ) -> pb::RecentMessage {
         let (node, direction, topic) = ("n1".to_owned(), direction.to_owned(), "t".to_owned());
-        pb::RecentMessage { at: at(seconds), node, direction, topic, payload: payload.into(), payload_bytes, ..Default::default() }
+        pb::RecentMessage {
+            at: at(seconds),
+            node,
+            direction,
+            topic,
+            payload: payload.into(),
+            payload_bytes,
+            ..Default::default()
+        }
     }
 
     #[test]

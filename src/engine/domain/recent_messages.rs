@@ -35,7 +35,10 @@ impl FromStr for KeptMessages {
     type Err = KeptMessagesError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        [Self::None, Self::Reports, Self::All].into_iter().find(|it| it.as_str() == text).ok_or(KeptMessagesError)
+        [Self::None, Self::Reports, Self::All]
+            .into_iter()
+            .find(|it| it.as_str() == text)
+            .ok_or(KeptMessagesError)
     }
 }
 

@@ -8,12 +8,13 @@ use rookery_cluster::{LinkSource, PeerService as _};
 use rookery_engine::actors::forward::wire::ChunkWriter;
 use rookery_engine::domain::id::BrokerId;
 use rookery_engine::domain::principal::SpaceId;
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::mqtt::properties::Properties;
 use rookery_engine::mqtt::qos::QoS;
 use rookery_engine::mqtt::version::Version;
 
 use crate::client::{Client, PAYLOAD, publish};
-use crate::world::{OTHER_NODE, World};
+use crate::world::{OTHER_NODE, REGISTRY, World};
 
 /// A boxed future of this thread.
 type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -96,11 +97,53 @@ pub const WORKLOADS: &[Workload] = &[
     Workload { name: "forward-qos1", messages: 2000, prepare: |world| Box::pin(forward(world)) },
     // From another node to a subscriber here.
     Workload { name: "from-node-qos0", messages: 2000, prepare: |world| Box::pin(from_node(world)) },
+    // Four of the above between devices and their backend, each with recent messages and without.
+    Workload {
+        name: "device-pair-qos0",
+        messages: 20_000,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::Reports, QoS::AtMostOnce, 400, 50)),
+    },
+    Workload {
+        name: "device-pair-qos0-none",
+        messages: 20_000,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::None, QoS::AtMostOnce, 400, 50)),
+    },
+    Workload {
+        name: "device-pair-qos1",
+        messages: 2000,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::Reports, QoS::AtLeastOnce, 100, 20)),
+    },
+    Workload {
+        name: "device-pair-qos1-none",
+        messages: 2000,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::None, QoS::AtLeastOnce, 100, 20)),
+    },
+    Workload {
+        name: "device-one-by-one-qos1",
+        messages: 500,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::Reports, QoS::AtLeastOnce, 500, 1)),
+    },
+    Workload {
+        name: "device-one-by-one-qos1-none",
+        messages: 500,
+        prepare: |world| Box::pin(from_device(world, KeptMessages::None, QoS::AtLeastOnce, 500, 1)),
+    },
+    Workload {
+        name: "device-fan-out-qos0",
+        messages: 20_000,
+        prepare: |world| Box::pin(to_devices(world, KeptMessages::Reports)),
+    },
+    Workload {
+        name: "device-fan-out-qos0-none",
+        messages: 20_000,
+        prepare: |world| Box::pin(to_devices(world, KeptMessages::None)),
+    },
 ];
 
 /// A publisher and its subscribers.
 struct Exchange {
-    _world: World,
+    world: World,
+    topic: String,
     qos: QoS,
     publisher: Client,
     subscribers: Vec<Client>,
@@ -130,7 +173,8 @@ async fn exchange(
     }
     let packets = publish(version, TOPIC, qos, at_once)?;
     Ok(Box::new(Exchange {
-        _world: world,
+        world,
+        topic: TOPIC.to_owned(),
         qos,
         publisher,
         subscribers: connected,
@@ -151,11 +195,53 @@ async fn encoded(world: World) -> anyhow::Result<Box<dyn Round>> {
         at_once,
         packets: publish(V5, TOPIC, qos, at_once)?,
         delivered_bytes: publish(V3_1_1, TOPIC, qos, at_once)?.len(),
-        _world: world,
+        topic: TOPIC.to_owned(),
+        world,
     }))
 }
 
+async fn from_device(
+    world: World,
+    kept: KeptMessages,
+    qos: QoS,
+    repeats: usize,
+    at_once: u16,
+) -> anyhow::Result<Box<dyn Round>> {
+    let (topic, mut backend) = ("$devices/d0/events".to_owned(), world.backend(kept).await?);
+    let publisher = world.device(0).await?;
+    backend.subscribe(&topic, qos).await?;
+    let packets = publish(V3_1_1, &topic, qos, at_once)?;
+    let (subscribers, delivered_bytes) = (vec![backend], packets.len());
+    Exchange { world, topic, qos, publisher, subscribers, repeats, at_once, packets, delivered_bytes }
+        .flooding(kept)
+        .await
+}
+
+async fn to_devices(world: World, kept: KeptMessages) -> anyhow::Result<Box<dyn Round>> {
+    let (topic, qos, repeats, at_once) =
+        (format!("$registries/{REGISTRY}/commands"), QoS::AtMostOnce, 20, 20);
+    let (publisher, mut subscribers) = (world.backend(kept).await?, Vec::new());
+    for number in 0..50 {
+        let mut device = world.device(number).await?;
+        device.subscribe(&topic, qos).await?;
+        subscribers.push(device);
+    }
+    let packets = publish(V3_1_1, &topic, qos, at_once)?;
+    let delivered_bytes = packets.len();
+    Exchange { world, topic, qos, publisher, subscribers, repeats, at_once, packets, delivered_bytes }
+        .flooding(kept)
+        .await
+}
+
 impl Exchange {
+    /// Uses up the devices' allowance for recent messages, and checks that the registry's setting has its effect.
+    async fn flooding(mut self, kept: KeptMessages) -> anyhow::Result<Box<dyn Round>> {
+        self.run().await?;
+        let bytes = self.world.recent_bytes();
+        anyhow::ensure!((bytes > 0) == (kept != KeptMessages::None), "recent messages take {bytes} bytes");
+        Ok(Box::new(self))
+    }
+
     async fn run(&mut self) -> anyhow::Result<()> {
         for _ in 0..self.repeats {
             self.publisher.send(&self.packets).await?;
@@ -163,7 +249,7 @@ impl Exchange {
                 if self.qos == QoS::AtMostOnce {
                     subscriber.receive(self.delivered_bytes).await?;
                 } else {
-                    subscriber.receive_and_acknowledge(TOPIC, self.qos, self.at_once).await?;
+                    subscriber.receive_and_acknowledge(&self.topic, self.qos, self.at_once).await?;
                 }
             }
             if self.qos != QoS::AtMostOnce {

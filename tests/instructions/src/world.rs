@@ -17,12 +17,15 @@ use rookery_engine::actors::space_actor::SubscriptionSettings;
 use rookery_engine::actors::space_actor::activity;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Change, Command, CreateBroker, Mutation, NewCertificate, NewCredentials,
+    Change, Command, CreateBroker, CreateDevice, CreateRegistry, Mutation, NewCertificate, NewCredentials,
+    SpaceSettingsPatch,
 };
 use rookery_engine::domain::credential::Fingerprint;
-use rookery_engine::domain::id::{BrokerId, FolderId, OperationId};
+use rookery_engine::domain::device_type::DeviceType;
+use rookery_engine::domain::id::{BrokerId, DeviceId, FolderId, OperationId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::principal::Principal;
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::domain::resolve::{self, TopicOptions};
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::window::WindowLimits;
@@ -56,7 +59,10 @@ impl PeerLinks for Sink {
     }
 }
 
-/// A node whose clients log in with one certificate to one broker.
+/// The ID of the registry that [`World::backend`] creates.
+pub const REGISTRY: &str = "plant";
+
+/// A node with a broker, whose clients all log in with one certificate. It may also get a registry with devices.
 pub struct World {
     environment: Arc<Environment>,
     certificate: PeerCertificate,
@@ -87,9 +93,9 @@ impl World {
             .await??;
         foundation.own_node.set(u32::try_from(store.status().borrow().node_id)?);
         let catalog = store.catalog();
-        let certificate = PeerCertificate { digest: [7; 32], fingerprint: Fingerprint::from_sha1(&[7; 20]) };
+        let certificate = certificate(u8::MAX);
         catalog
-            .propose(Command::Mutate(create_broker(&certificate)))
+            .propose(mutation("broker", create_broker(&certificate)))
             .await
             .map_err(|error| anyhow::anyhow!("the broker cannot be created: {error:?}"))?;
         let verifier = Arc::new(PasswordVerifier::start(VerifierSettings::default(), Arc::default())?);
@@ -115,9 +121,61 @@ impl World {
 
     /// A client that has received CONNACK 0.
     pub async fn client(&self, version: Version) -> anyhow::Result<Client> {
+        self.connect(self.certificate.clone(), version).await
+    }
+
+    /// Creates the registry, and connects its backend.
+    pub async fn backend(&self, kept: KeptMessages) -> anyhow::Result<Client> {
+        let certificate = certificate(u8::MAX - 1);
+        let registry = CreateRegistry {
+            id: RegistryId::new(REGISTRY),
+            folder_id: FolderId::new("folder"),
+            name: "".into(),
+            description: "".into(),
+            labels: Labels::default(),
+            log_options: None,
+            credentials: credentials(&certificate),
+            session_expiry_s: 0,
+            settings: SpaceSettingsPatch { recent_messages: Some(kept), ..SpaceSettingsPatch::default() },
+        };
+        self.create_and_connect(mutation(REGISTRY, Change::CreateRegistry(registry)), certificate).await
+    }
+
+    /// Creates a device of the registry, whose ID is `d` and the number, and connects it.
+    pub async fn device(&self, number: u8) -> anyhow::Result<Client> {
+        let (id, certificate) = (format!("d{number}"), certificate(number));
+        let device = CreateDevice {
+            device_type: DeviceType::default(),
+            id: DeviceId::new(&id),
+            registry_id: RegistryId::new(REGISTRY),
+            name: "".into(),
+            description: "".into(),
+            labels: Labels::default(),
+            topic_aliases: Default::default(),
+            credentials: credentials(&certificate),
+        };
+        self.create_and_connect(mutation(&id, Change::CreateDevice(device)), certificate).await
+    }
+
+    async fn create_and_connect(
+        &self,
+        command: Command,
+        certificate: PeerCertificate,
+    ) -> anyhow::Result<Client> {
+        let created = self.environment.catalog.propose(command).await;
+        created.map_err(|error| anyhow::anyhow!("the identity cannot be created: {error:?}"))?;
+        self.connect(certificate, Version::V3_1_1).await
+    }
+
+    /// The memory of the devices' recent messages.
+    pub fn recent_bytes(&self) -> usize {
+        self.environment.recent.used_bytes()
+    }
+
+    async fn connect(&self, certificate: PeerCertificate, version: Version) -> anyhow::Result<Client> {
         let (near, far) = tokio::io::duplex(STREAM_BYTES);
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-        connection::start(&self.environment, Box::new(far), peer, Some(self.certificate.clone()));
+        connection::start(&self.environment, Box::new(far), peer, Some(certificate));
         Client::connect(near, version).await.context("CONNECT")
     }
 
@@ -178,29 +236,36 @@ fn subscription_settings() -> SubscriptionSettings {
     }
 }
 
-fn create_broker(certificate: &PeerCertificate) -> Mutation {
-    Mutation {
+fn certificate(number: u8) -> PeerCertificate {
+    PeerCertificate { digest: [number; 32], fingerprint: Fingerprint::from_sha1(&[number; 20]) }
+}
+
+fn credentials(certificate: &PeerCertificate) -> NewCredentials {
+    let PeerCertificate { digest, fingerprint } = certificate.clone();
+    let certificates = vec![NewCertificate { digest, fingerprint, certificate_data: Arc::from("text") }];
+    NewCredentials { certificates, password: None }
+}
+
+fn mutation(operation_id: &str, change: Change) -> Command {
+    Command::Mutate(Mutation {
         at: clock::now(),
-        operation_id: OperationId::new("operation"),
+        operation_id: OperationId::new(operation_id),
         subject: "instructions".into(),
         idempotency_key: None,
-        change: Change::CreateBroker(CreateBroker {
-            session_expiry_s: 0,
-            id: BrokerId::new("broker"),
-            folder_id: FolderId::new("folder"),
-            name: "".into(),
-            description: "".into(),
-            labels: Labels::default(),
-            log_options: None,
-            credentials: NewCredentials {
-                certificates: vec![NewCertificate {
-                    digest: certificate.digest,
-                    fingerprint: certificate.fingerprint.clone(),
-                    certificate_data: Arc::from("text"),
-                }],
-                password: None,
-            },
-            retained: true,
-        }),
-    }
+        change,
+    })
+}
+
+fn create_broker(certificate: &PeerCertificate) -> Change {
+    Change::CreateBroker(CreateBroker {
+        session_expiry_s: 0,
+        id: BrokerId::new("broker"),
+        folder_id: FolderId::new("folder"),
+        name: "".into(),
+        description: "".into(),
+        labels: Labels::default(),
+        log_options: None,
+        credentials: credentials(certificate),
+        retained: true,
+    })
 }

@@ -11,6 +11,14 @@ use std::process::Command;
 /// Beyond this a count has changed. Runs of one build differ by less than 1 %, compilers by some more.
 const TOLERANCE_PERCENT: u64 = 8;
 
+/// What recent messages may add to a workload of devices. The name of its variant without them ends with [`NONE`].
+const RECENT_MESSAGES_PERCENT: u64 = 2;
+const NONE: &str = "-none";
+
+/// How often a workload that exceeds that is counted again. Each tick of the clock lets ten more messages of a flood be
+/// recorded, so only a round without a tick shows what the flood itself costs.
+const RECOUNTS_MAX: u32 = 8;
+
 /// How often a workload is counted at most.
 const RUNS_MAX: u32 = 3;
 
@@ -23,12 +31,35 @@ fn the_hot_path_takes_as_many_instructions_as_before() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("counts.json");
     let text = std::fs::read_to_string(&path).expect("counts.json can be read");
     let mut counts: Counts = serde_json::from_str(&text).expect("counts.json is as this test writes it");
-    let measure = |(name, messages): (String, u64)| {
+    let mut totals = BTreeMap::new();
+    let mut measured = BTreeMap::new();
+    // In reverse, so that the variant without recent messages comes first.
+    for (name, messages) in workloads(&program).into_iter().rev() {
         let before = counts.get(std::env::consts::ARCH).and_then(|counts| counts.get(&name)).copied();
-        let least = least_count(&program, &name, messages, before);
-        (name, least)
-    };
-    let measured: BTreeMap<String, u64> = workloads(&program).into_iter().map(measure).collect();
+        let without: Option<u64> = totals.get(&format!("{name}{NONE}")).copied();
+        let total = match without {
+            Some(without) => {
+                least_count(&program, &name, RECOUNTS_MAX, Some(plus(without, RECENT_MESSAGES_PERCENT)))
+            }
+            None => least_count(
+                &program,
+                &name,
+                RUNS_MAX,
+                before.map(|it| plus(it * messages, TOLERANCE_PERCENT)),
+            ),
+        };
+        println!("{name}: {:.1} instructions per message", total as f64 / messages as f64);
+        measured.insert(name.clone(), total / messages);
+        totals.insert(name, total);
+    }
+    for (name, without) in totals.iter().filter_map(|(name, total)| Some((name.strip_suffix(NONE)?, *total)))
+    {
+        let with = totals[name];
+        assert!(
+            with <= plus(without, RECENT_MESSAGES_PERCENT),
+            "recent messages add more than {RECENT_MESSAGES_PERCENT} % to {name}: {with} instructions instead of {without}"
+        );
+    }
     if std::env::var_os("UPDATE_COUNTS").is_some() {
         counts.insert(std::env::consts::ARCH.to_owned(), measured);
         let text = serde_json::to_string_pretty(&counts).expect("counts are text and numbers") + "\n";
@@ -102,20 +133,24 @@ fn workloads(program: &Path) -> Vec<(String, u64)> {
     text.lines().map(line).collect()
 }
 
+fn plus(count: u64, percent: u64) -> u64 {
+    count * (100 + percent) / 100
+}
+
 /// On a busy machine a run takes longer, and work that is due by the clock is counted with it. That only ever adds, so
-/// a count above the tolerance is taken again, and the least one is true.
-fn least_count(program: &Path, workload: &str, messages: u64, before: Option<u64>) -> u64 {
-    let mut least = count(program, workload, messages);
-    for _ in 1..RUNS_MAX {
-        if before.is_some_and(|before| least * 100 > before * (100 + TOLERANCE_PERCENT)) {
-            least = least.min(count(program, workload, messages));
+/// a count above `bound` is taken again, and the least one is true.
+fn least_count(program: &Path, workload: &str, runs_max: u32, bound: Option<u64>) -> u64 {
+    let mut least = count(program, workload);
+    for _ in 1..runs_max {
+        if bound.is_some_and(|bound| least > bound) {
+            least = least.min(count(program, workload));
         }
     }
     least
 }
 
-/// Instructions per message of one workload.
-fn count(program: &Path, workload: &str, messages: u64) -> u64 {
+/// The instructions of one round of a workload.
+fn count(program: &Path, workload: &str) -> u64 {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null", "--toggle-collect=*hot_path*measured*"])
         .arg(program)
@@ -130,5 +165,5 @@ fn count(program: &Path, workload: &str, messages: u64) -> u64 {
     let (_, total) = collected.unwrap_or_else(|| panic!("no count of {workload}:\n{report}"));
     let total: u64 = total.trim().parse().expect("a number");
     assert!(total > 0, "nothing of {workload} was counted:\n{report}");
-    total / messages
+    total
 }

@@ -34,9 +34,9 @@ use rookery_engine::domain::alias;
 use rookery_engine::domain::id::{self, DeviceId};
 use rookery_engine::domain::labels::{LABELS_MAX, Labels};
 use rookery_engine::domain::name::{check_description, check_name};
+use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::domain::topic_settings::TopicSettings;
 use rookery_engine::input::document::TextEncoding;
-use rookery_engine::domain::recent_messages::KeptMessages;
 use rookery_engine::store::Feature;
 use rookery_proto::rookery::fleet::v1 as pb;
 
@@ -273,7 +273,13 @@ impl FleetFile {
         let support_commands = sessions::support_commands(&mut fields, path, &mut self.errors);
         let allows_commands = support_commands.as_ref().is_some_and(|it| !it.filters.is_empty());
         self.features.extend(allows_commands.then_some(Feature::SUPPORT_COMMANDS));
-        let kept = sessions::value(&mut fields, "recent_messages", path, &mut self.errors, str::parse::<KeptMessages>);
+        let kept = sessions::value(
+            &mut fields,
+            "recent_messages",
+            path,
+            &mut self.errors,
+            str::parse::<KeptMessages>,
+        );
         self.features.extend((kept > Some(KeptMessages::None)).then_some(Feature::RECENT_MESSAGES));
         let authorities = self.authorities(&mut fields, directory, path);
         let disabled = self.flag(&mut fields, "disabled", path);

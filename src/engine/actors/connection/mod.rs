@@ -281,13 +281,8 @@ impl ConnectionActor {
             let limits = FrameLimits { packet_bytes_max: self.packet_bytes_max };
             if Burst::may_start_with(bytes[consumed])
                 && let Phase::Live(session) = &self.phase
-                && let Some(taken) = session.publish_burst(
-                    &self.environment,
-                    shard,
-                    &bytes[consumed..],
-                    &self.link,
-                    limits,
-                )
+                && let Some(taken) =
+                    session.publish_burst(&self.environment, shard, &bytes[consumed..], &self.link, limits)
             {
                 consumed += taken;
                 continue;
@@ -516,7 +511,8 @@ impl ConnectionActor {
             Ok(ClientPacket::Disconnect(packet)) => Flow::Close(close::by_client(&packet, session)),
             Ok(ClientPacket::Auth) => Flow::Close(self.violated(shard, Violation::UnexpectedAuth)),
             Err(violation) => {
-                let refused = session.refuse_undecodable(&self.environment, shard, self.slot, bytes, violation);
+                let refused =
+                    session.refuse_undecodable(&self.environment, shard, self.slot, bytes, violation);
                 let flow = refused.unwrap_or_else(|| Flow::Close(self.violated(shard, violation)));
                 self.record_unread(shard, bytes, &flow);
                 flow

@@ -99,14 +99,20 @@ impl LiveSession {
         if matches!(flow, Flow::Later(_) | Flow::Unnumbered) || recorder.is_off() {
             return;
         }
-        let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time()) else { return };
+        let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time()) else {
+            return;
+        };
         if !recording.has_allowance() && !matches!(flow, Flow::Close(_)) && has_publish(rest) {
             return recording.skip(1);
         }
         let alias = packet.topic_alias.filter(|_| packet.topic.is_empty());
         let topic = alias.and_then(|alias| self.topic_aliases.get(alias)).unwrap_or(packet.topic);
         let rejection = rejection(fault.as_deref(), flow);
-        recording.push(RecentMessage { topic: topic.as_bytes(), rejection: rejection.as_bytes(), ..message_of(packet) });
+        recording.push(RecentMessage {
+            topic: topic.as_bytes(),
+            rejection: rejection.as_bytes(),
+            ..message_of(packet)
+        });
     }
 }
 
@@ -132,7 +138,9 @@ pub(super) fn record_burst(
     if recorder.is_off() {
         return;
     }
-    let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time()) else { return };
+    let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time()) else {
+        return;
+    };
     let (mut packets, mut left) = (burst.packets(), burst.count);
     while left > 0 {
         let allowed = if recording.has_allowance() { packets.next() } else { None };
@@ -173,7 +181,9 @@ impl ConnectionActor {
         let Phase::Live(session) = &self.phase else { return };
         let (Some(device), table) = (session.identity.device(), &self.environment.recent) else { return };
         let now = clock::now();
-        if let Some(owner) = self.environment.catalog.read(|catalog| table.owner(catalog, device.as_str(), now)) {
+        if let Some(owner) =
+            self.environment.catalog.read(|catalog| table.owner(catalog, device.as_str(), now))
+        {
             let recorder = MessageRecorder::new(table, owner, session.session_lease.id, (shard.tick(), now));
             self.link.recorder.get_or_init(|| Box::new(RefCell::new(recorder)));
         }

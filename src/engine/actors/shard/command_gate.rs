@@ -62,7 +62,8 @@ impl ShardState {
             let outbox = self.outbox_at(target.index);
             let place = command.place(outbox.meters.sent.bytes);
             // The messages that a call has overtaken are already recorded.
-            if let Some(link) = outbox.link.clone().filter(|link| link.recorded_offset.get() > command.offset) {
+            if let Some(link) = outbox.link.clone().filter(|link| link.recorded_offset.get() > command.offset)
+            {
                 self.record_range(target.index, &link, place);
             }
             let outbox = self.outbox_at(target.index);

@@ -43,7 +43,12 @@ fn messages_in(
 
 /// Records messages while the allowance lasts, and returns their number.
 #[inline(never)]
-fn record_allowed(recording: &mut Recording<'_>, output: &OutputBuffer, range: Range<usize>, version: Version) -> u32 {
+fn record_allowed(
+    recording: &mut Recording<'_>,
+    output: &OutputBuffer,
+    range: Range<usize>,
+    version: Version,
+) -> u32 {
     let (mut messages, mut recorded) = (messages_in(output, range, version), 0);
     while recording.has_allowance()
         && let Some(message) = messages.next()
@@ -64,7 +69,9 @@ impl ShardState {
         if count == 0 || recorder.is_off() {
             return;
         }
-        let Some(mut recording) = recorder.begin(MessageDirection::Out, self.tick(), self.time()) else { return };
+        let Some(mut recording) = recorder.begin(MessageDirection::Out, self.tick(), self.time()) else {
+            return;
+        };
         let mut recorded = 0;
         if recording.has_allowance() {
             let outbox = &self.outboxes[index as usize];
@@ -93,7 +100,9 @@ impl ShardState {
     pub(super) fn record_range(&mut self, index: u32, link: &Link, range: Range<usize>) {
         let Some(recorder) = link.recorder.get().filter(|it| !it.borrow().is_off()) else { return };
         let mut recorder = recorder.borrow_mut();
-        let Some(mut recording) = recorder.begin(MessageDirection::Out, self.tick(), self.time()) else { return };
+        let Some(mut recording) = recorder.begin(MessageDirection::Out, self.tick(), self.time()) else {
+            return;
+        };
         for message in messages_in(&self.outboxes[index as usize].output, range, link.version.get()) {
             if recording.has_allowance() { recording.push(message) } else { recording.skip(1) }
         }

@@ -75,7 +75,10 @@ impl MessageList {
 
     /// Replaces the entries of one direction, whatever the limits are.
     pub fn restore(&mut self, direction: MessageDirection, entries: &[RecentEntry<'_>]) {
-        self.replace(direction, MessageRing::filled(MessageRing::capacity_for(entries), entries.iter().copied()));
+        self.replace(
+            direction,
+            MessageRing::filled(MessageRing::capacity_for(entries), entries.iter().copied()),
+        );
     }
 
     /// Adds the entries of another list of the same device.

@@ -67,8 +67,18 @@ pub struct Recording<'a> {
 }
 
 impl MessageRecorder {
-    pub fn new(table: &Arc<RecentTable>, owner: ListOwner, connection: SessionId, (tick, now): (u32, Timestamp)) -> Self {
-        let full = || SamplingAllowance { messages: ALLOWANCE_MAX, tick, refilled_at: now, last_at: Timestamp::default() };
+    pub fn new(
+        table: &Arc<RecentTable>,
+        owner: ListOwner,
+        connection: SessionId,
+        (tick, now): (u32, Timestamp),
+    ) -> Self {
+        let full = || SamplingAllowance {
+            messages: ALLOWANCE_MAX,
+            tick,
+            refilled_at: now,
+            last_at: Timestamp::default(),
+        };
         Self {
             table: Arc::clone(table),
             revision: owner.account.revision(),
@@ -151,7 +161,8 @@ impl Recording<'_> {
     fn next_time(&mut self) -> Timestamp {
         let last_ns = self.allowance.last_at.nanoseconds;
         let is_same_batch = last_ns.wrapping_sub(self.now.nanoseconds) < SAME_BATCH_NS;
-        self.allowance.last_at = if is_same_batch { Timestamp::from_nanoseconds(last_ns + 1) } else { self.now };
+        self.allowance.last_at =
+            if is_same_batch { Timestamp::from_nanoseconds(last_ns + 1) } else { self.now };
         self.allowance.last_at
     }
 

@@ -3,7 +3,9 @@
 //! A record is a header, followed by the topic, the payload and the rejection. It is never split: if it does not fit
 //! behind the newest one, it starts at the beginning of the buffer.
 
-use super::entry::{GapCause, MESSAGES_MAX, MessageVia, RecentEntry, RecentGap, RecentMessage, merge_by_time};
+use super::entry::{
+    GapCause, MESSAGES_MAX, MessageVia, RecentEntry, RecentGap, RecentMessage, merge_by_time,
+};
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -83,7 +85,8 @@ impl MessageRing {
 
     /// The entries of two rings in the order of time, without the messages that precede the last [`MESSAGES_MAX`].
     pub(super) fn merged<'a>(&'a self, other: &'a Self) -> Vec<RecentEntry<'a>> {
-        let mut entries = merge_by_time(vec![self.entries().collect(), other.entries().collect()], RecentEntry::time);
+        let mut entries =
+            merge_by_time(vec![self.entries().collect(), other.entries().collect()], RecentEntry::time);
         let mut surplus = (usize::from(self.count) + usize::from(other.count)).saturating_sub(MESSAGES_MAX);
         entries.retain(|entry| {
             let is_dropped = surplus > 0 && matches!(entry, RecentEntry::Message(_));
@@ -218,7 +221,9 @@ impl MessageRing {
             let gap = flood(u32::from_le_bytes(field(record, SKIPPED)), until);
             gap.into_iter().chain([RecentEntry::Message(message)])
         });
-        recorded.chain(flood(self.skipped, self.skipped_at)).chain(RecentEntry::gap(GapCause::Memory, self.lost_until))
+        recorded
+            .chain(flood(self.skipped, self.skipped_at))
+            .chain(RecentEntry::gap(GapCause::Memory, self.lost_until))
     }
 }
 
@@ -227,7 +232,8 @@ fn flood<'a>(count: u32, until: Timestamp) -> Option<RecentEntry<'a>> {
 }
 
 fn decode(record: &[u8]) -> RecentMessage<'_> {
-    let (topic, rest) = record[HEADER_BYTES..].split_at(u16::from_le_bytes(field(record, TOPIC_LENGTH)).into());
+    let (topic, rest) =
+        record[HEADER_BYTES..].split_at(u16::from_le_bytes(field(record, TOPIC_LENGTH)).into());
     let (payload, rejection) = rest.split_at(rest.len() - usize::from(record[REJECTION_LENGTH]));
     RecentMessage {
         at: Timestamp::from_nanoseconds(u64::from_le_bytes(field(record, AT))),

@@ -211,7 +211,12 @@ impl RecentTable {
     }
 
     /// Lends a device's list. If that fails, the connection's messages up to `retry_at` count as lost.
-    pub(super) fn lend(&self, owner: &ListOwner, connection: SessionId, retry_at: Timestamp) -> Option<LentList> {
+    pub(super) fn lend(
+        &self,
+        owner: &ListOwner,
+        connection: SessionId,
+        retry_at: Timestamp,
+    ) -> Option<LentList> {
         self.with_entry(owner, retry_at, |entry, policy| {
             if entry.loans.len() == CONNECTIONS_MAX {
                 entry.list.note_loss(retry_at);
@@ -265,7 +270,10 @@ impl RecentTable {
         for stripe in &self.stripes {
             for (device, entry) in stripe.lock().iter().filter(|(_, entry)| entry.is_allowed()) {
                 let account = Arc::clone(&entry.list.account);
-                visit(&ListOwner { device: device.clone(), created_at: entry.created_at, account }, entry.list.rings())?;
+                visit(
+                    &ListOwner { device: device.clone(), created_at: entry.created_at, account },
+                    entry.list.rings(),
+                )?;
                 is_complete &= entry.loans.is_empty();
             }
         }
@@ -278,7 +286,11 @@ impl RecentTable {
             owner.account.charge(ENTRY_BYTES);
             TableEntry::new(owner, owner.account.adopted().policy.since)
         };
-        self.stripe(&owner.device).entry(owner.device.clone()).or_insert_with(new).list.restore(direction, entries);
+        self.stripe(&owner.device)
+            .entry(owner.device.clone())
+            .or_insert_with(new)
+            .list
+            .restore(direction, entries);
     }
 
     /// Forgets everything that was restored.

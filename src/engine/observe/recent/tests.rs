@@ -108,7 +108,12 @@ impl Node {
     /// Returns the position of the connection.
     fn connect(&mut self, fleet: &Fleet, device: &str) -> usize {
         let connection = SessionId { node: 1, shard: 0, index: 0, generation: 0 };
-        self.connections.push(MessageRecorder::new(&self.table, self.owner(fleet, device), connection, fleet.moment()));
+        self.connections.push(MessageRecorder::new(
+            &self.table,
+            self.owner(fleet, device),
+            connection,
+            fleet.moment(),
+        ));
         self.connections.len() - 1
     }
 
@@ -117,7 +122,13 @@ impl Node {
     }
 
     /// Handles one read or write as a connection does, and returns its time.
-    fn handle(&mut self, fleet: &Fleet, connection: usize, direction: MessageDirection, messages: &[RecentMessage<'_>]) -> Timestamp {
+    fn handle(
+        &mut self,
+        fleet: &Fleet,
+        connection: usize,
+        direction: MessageDirection,
+        messages: &[RecentMessage<'_>],
+    ) -> Timestamp {
         let (tick, now) = fleet.moment();
         if let Some(mut recording) = self.connections[connection].begin(direction, tick, now) {
             for (position, message) in messages.iter().enumerate() {
@@ -141,13 +152,20 @@ impl Node {
     fn keep_up(&mut self, fleet: &Fleet) {
         let round = UpkeepRound { fleet, memory: self.memory, clock: &|| fleet.moment().1 };
         if self.upkeep.run(&self.table, &round) {
-            self.connections.iter_mut().for_each(|connection| connection.return_if_recalled(fleet.moment().1));
+            self.connections
+                .iter_mut()
+                .for_each(|connection| connection.return_if_recalled(fleet.moment().1));
         }
     }
 }
 
 /// Reads a device's timeline as the API does.
-fn with_timeline<T>(fleet: &Fleet, nodes: &[&Node], device: &str, look: impl FnOnce(&DeviceTimeline<'_>) -> T) -> T {
+fn with_timeline<T>(
+    fleet: &Fleet,
+    nodes: &[&Node],
+    device: &str,
+    look: impl FnOnce(&DeviceTimeline<'_>) -> T,
+) -> T {
     let (mut rings, mut sequences) = (Vec::new(), Vec::new());
     for (node, name) in nodes.iter().zip(["n1", "n2", "n3"]) {
         let reading = node.table.read(&node.owner(fleet, device), fleet.policy.since, fleet.moment().1);
@@ -157,7 +175,11 @@ fn with_timeline<T>(fleet: &Fleet, nodes: &[&Node], device: &str, look: impl FnO
     }
     for (node, pair) in &rings {
         for (ring, direction) in pair.iter().zip(MessageDirection::BOTH) {
-            sequences.push(EntrySequence { node, direction: Some(direction), entries: ring.entries().collect() });
+            sequences.push(EntrySequence {
+                node,
+                direction: Some(direction),
+                entries: ring.entries().collect(),
+            });
         }
     }
     let begin = fleet.created_at(&DeviceId::new(device)).unwrap().max(fleet.policy.since);
@@ -173,7 +195,12 @@ fn listed(fleet: &Fleet, node: &Node, device: &str) -> (Vec<Vec<u8>>, Vec<(GapCa
 }
 
 fn message(payload: &[u8]) -> RecentMessage<'_> {
-    RecentMessage { topic: b"events", payload, payload_bytes: payload.len() as u32, ..RecentMessage::default() }
+    RecentMessage {
+        topic: b"events",
+        payload,
+        payload_bytes: payload.len() as u32,
+        ..RecentMessage::default()
+    }
 }
 
 #[test]
@@ -181,7 +208,8 @@ fn twenty_messages_a_second_are_never_sampled_even_if_ticks_are_late() {
     let (fleet, mut node) = (Fleet::new(), Node::new(None));
     let connection = node.connect(&fleet, "a.pump");
     for number in 0..10_000 {
-        let mut recording = node.connections[connection].begin(Out, number / 37, fleet.pass(50 * MS)).unwrap();
+        let mut recording =
+            node.connections[connection].begin(Out, number / 37, fleet.pass(50 * MS)).unwrap();
         assert!(recording.has_allowance(), "message {number}");
         recording.push(message(b""));
     }
@@ -209,9 +237,14 @@ fn the_largest_messages_are_truncated_and_twenty_of_them_fit_wherever_they_start
         fleet.pass(2000 * MS);
         node.handle(&fleet, connection, In, &[&[message(&long[..first_bytes])][..], &[largest; 25]].concat());
         with_timeline(&fleet, &[&node], "a.pump", |timeline| {
-            let sizes = |it: &RecentMessage<'_>| (it.topic.len(), it.payload.len(), it.rejection.len(), it.payload_bytes);
+            let sizes = |it: &RecentMessage<'_>| {
+                (it.topic.len(), it.payload.len(), it.rejection.len(), it.payload_bytes)
+            };
             let found: Vec<_> = timeline.messages.iter().map(|it| sizes(&it.message)).collect();
-            assert_eq!(found, [(TOPIC_BYTES_MAX, PAYLOAD_BYTES_MAX, REJECTION_BYTES_MAX, 5000); MESSAGES_MAX]);
+            assert_eq!(
+                found,
+                [(TOPIC_BYTES_MAX, PAYLOAD_BYTES_MAX, REJECTION_BYTES_MAX, 5000); MESSAGES_MAX]
+            );
         });
     }
     let reading = node.table.read(&node.owner(&fleet, "a.pump"), fleet.policy.since, fleet.now.get());
@@ -255,7 +288,10 @@ fn only_all_keeps_the_payloads_that_a_device_is_sent_and_lowering_erases() {
     fleet.set(KeptMessages::Reports);
     fleet.set(KeptMessages::All);
     node.keep_up(&fleet);
-    assert_eq!((listed(&fleet, &node, "a.pump"), node.table.used_bytes()), ((vec![], vec![(GapCause::Off, 0)]), 0));
+    assert_eq!(
+        (listed(&fleet, &node, "a.pump"), node.table.used_bytes()),
+        ((vec![], vec![(GapCause::Off, 0)]), 0)
+    );
     fleet.set(KeptMessages::None);
     node.keep_up(&fleet);
     node.handle(&fleet, connection, In, &[message(b"private")]);

@@ -1,7 +1,8 @@
 //! Merges what all nodes have of a device into one timeline.
 
 use super::entry::{
-    GapCause, MESSAGES_MAX, MessageDirection, RecentEntry, RecentGap, RecentMessage, merge_by_time, oldest_shown,
+    GapCause, MESSAGES_MAX, MessageDirection, RecentEntry, RecentGap, RecentMessage, merge_by_time,
+    oldest_shown,
 };
 use crate::domain::timestamp::Timestamp;
 
@@ -46,7 +47,8 @@ impl<'a> DeviceTimeline<'a> {
             Some(first) if messages.len() == MESSAGES_MAX => first.message.at,
             _ => begin.max(oldest),
         });
-        let mut timeline = Self { messages: merge_by_time(vec![received, sent], |it| it.message.at), gaps: Vec::new() };
+        let mut timeline =
+            Self { messages: merge_by_time(vec![received, sent], |it| it.message.at), gaps: Vec::new() };
         for EntrySequence { node, direction, entries } in sequences {
             let from = match direction {
                 Some(MessageDirection::In) => received_from,
@@ -70,7 +72,9 @@ impl<'a> DeviceTimeline<'a> {
     fn add_gap(&mut self, added: TimelineGap<'a>) {
         let cause = added.gap.cause;
         let is_same = |known: &&mut TimelineGap<'a>| {
-            known.gap.cause == cause && cause != GapCause::Rate && (known.node == added.node || cause == GapCause::Off)
+            known.gap.cause == cause
+                && cause != GapCause::Rate
+                && (known.node == added.node || cause == GapCause::Off)
         };
         match self.gaps.iter_mut().find(is_same) {
             None => self.gaps.push(added),

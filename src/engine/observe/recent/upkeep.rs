@@ -91,9 +91,16 @@ impl RecentUpkeep {
 
     fn renew_budget(&mut self, memory: MemoryUse) -> usize {
         let default_bytes = (memory.limit_bytes / MEMORY_FRACTION).min(BUDGET_BYTES_MAX as u64) as usize;
-        self.halvings =
-            if memory.is_low() { (self.halvings + 1).min(HALVINGS_MAX) } else { self.halvings.saturating_sub(1) };
-        if memory.room_for_data() == 0 { 0 } else { self.configured_bytes.unwrap_or(default_bytes) >> self.halvings }
+        self.halvings = if memory.is_low() {
+            (self.halvings + 1).min(HALVINGS_MAX)
+        } else {
+            self.halvings.saturating_sub(1)
+        };
+        if memory.room_for_data() == 0 {
+            0
+        } else {
+            self.configured_bytes.unwrap_or(default_bytes) >> self.halvings
+        }
     }
 
     /// Runs one round. Returns whether lists were recalled, which the shards must then fetch from idle connections.
@@ -114,7 +121,8 @@ impl RecentUpkeep {
             let evicts = fit.is_over_ceiling || fit.is_over_share && is_due(EVICTION_ROUNDS);
             if evicts {
                 let (account, target_bytes) = (Arc::clone(account), target_bytes(share_bytes));
-                evictions.insert(account.id.clone(), Eviction { account, target_bytes, candidates: Vec::new() });
+                evictions
+                    .insert(account.id.clone(), Eviction { account, target_bytes, candidates: Vec::new() });
             }
             if account.has_void_lists.swap(false, Relaxed) || evicts || fit.needs_trimming || expires {
                 recalled.push(account);
@@ -165,9 +173,13 @@ fn shares<'a>(
 ) -> Vec<(&'a Arc<RegistryAccount>, usize)> {
     let mut folders: HashMap<Option<FolderId>, Vec<&Arc<RegistryAccount>>> = HashMap::new();
     for account in accounts {
-        folders.entry(fleet.folder_and_policy(&account.id).map(|(folder, _)| folder)).or_default().push(account);
+        folders
+            .entry(fleet.folder_and_policy(&account.id).map(|(folder, _)| folder))
+            .or_default()
+            .push(account);
     }
-    let used = |members: &[&Arc<RegistryAccount>]| members.iter().map(|it| it.used_bytes()).collect::<Vec<_>>();
+    let used =
+        |members: &[&Arc<RegistryAccount>]| members.iter().map(|it| it.used_bytes()).collect::<Vec<_>>();
     let of_folder = fair_level(total, folders.values().map(|members| used(members).iter().sum()).collect());
     let with_shares = |members: Vec<&'a Arc<RegistryAccount>>| {
         let share = fair_level(of_folder, used(&members));
@@ -186,8 +198,9 @@ fn sweep(
     for stripe in &table.stripes {
         let mut stripe = stripe.lock();
         stripe.retain(|device, entry| {
-            let is_deleted =
-                finds_deleted && entry.index < fleet.index() && fleet.created_at(device) != Some(entry.created_at);
+            let is_deleted = finds_deleted
+                && entry.index < fleet.index()
+                && fleet.created_at(device) != Some(entry.created_at);
             if is_deleted || !entry.is_allowed() {
                 return false;
             }
@@ -213,7 +226,11 @@ impl EvictionCandidate {
     fn new(device: &DeviceId, entry: &TableEntry, fleet: &dyn FleetFacts) -> Self {
         let [received, sent] = entry.list.rings();
         // The catalog learns of a first report only after some seconds, and a lent list cannot be looked at.
-        let unknown = if entry.loans.is_empty() { sent.newest_at().unwrap_or_default() } else { Timestamp::from_nanoseconds(u64::MAX) };
+        let unknown = if entry.loans.is_empty() {
+            sent.newest_at().unwrap_or_default()
+        } else {
+            Timestamp::from_nanoseconds(u64::MAX)
+        };
         let lent_bytes = entry.loans.len() * 2 * RING_BYTES_MIN;
         Self {
             published_at: fleet.last_report_at(device).max(received.newest_at()).unwrap_or(unknown),

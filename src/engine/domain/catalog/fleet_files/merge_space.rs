@@ -11,8 +11,8 @@ use super::stated_settings::{FleetSetting, StatedSettings};
 use super::writer_table::{FleetPart, PartKind};
 use crate::domain::authority::Authority;
 use crate::domain::catalog::entity::{Owner, RegistryStatus, SpaceAttributes};
-use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
 use crate::domain::catalog::gates::Gate;
+use crate::domain::catalog::provisioning::provisioning_table::PutAuthorities;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::resources::put_command::{Put, PutEntity};
 use crate::domain::catalog::resources::space_settings::{SpaceSettings, SpaceSettingsPatch};
@@ -70,7 +70,8 @@ impl PartMerge<'_> {
         }
         put.attributes.new_session_expiry_s = WEEK_S;
         if self.write.is_new && current.retained.is_none() {
-            put.attributes.sessions = std::mem::take(&mut put.attributes.sessions).for_new_registry(self.catalog.has(Gate::RECENT_MESSAGES));
+            put.attributes.sessions = std::mem::take(&mut put.attributes.sessions)
+                .for_new_registry(self.catalog.has(Gate::RECENT_MESSAGES));
         }
         self.into_report(report)
     }
@@ -82,9 +83,14 @@ impl PartMerge<'_> {
             ..SpaceAttributes::new(Clone::clone(folder), put.at)
         };
         let (attributes, is_disabled, retained) = match &put.entity {
-            PutEntity::Registry { folder_id, .. } if self.write.is_new => {
-                (new(folder_id, SpaceSettingsPatch::default().for_new_registry(self.catalog.has(Gate::RECENT_MESSAGES))), false, None)
-            }
+            PutEntity::Registry { folder_id, .. } if self.write.is_new => (
+                new(
+                    folder_id,
+                    SpaceSettingsPatch::default().for_new_registry(self.catalog.has(Gate::RECENT_MESSAGES)),
+                ),
+                false,
+                None,
+            ),
             PutEntity::Broker { folder_id, .. } if self.write.is_new => {
                 (new(folder_id, SpaceSettingsPatch::default()), false, Some(true))
             }

@@ -5,7 +5,12 @@ use super::*;
 const BUDGET_BYTES: usize = 16 << 20;
 
 /// Each of `count` devices of a registry publishes. A round of the upkeep follows each `per_round` of them.
-fn chatter(fleet: &mut Fleet, node: &mut Node, (registry, count, per_round): (&str, usize, usize), messages: usize) {
+fn chatter(
+    fleet: &mut Fleet,
+    node: &mut Node,
+    (registry, count, per_round): (&str, usize, usize),
+    messages: usize,
+) {
     for number in 0..count {
         let device = format!("{registry}.{number}");
         node.visit(fleet, &device, &vec![message(&[7; 200]); messages]);
@@ -80,12 +85,18 @@ fn the_lists_give_way_when_memory_runs_low_and_return_afterwards() {
     for halvings in 1..=12 {
         node.keep_up(&fleet);
         let budget_bytes = BUDGET_BYTES >> halvings.min(8);
-        assert!((budget_bytes / 4..=budget_bytes).contains(&node.table.used_bytes()), "after {halvings} rounds");
+        assert!(
+            (budget_bytes / 4..=budget_bytes).contains(&node.table.used_bytes()),
+            "after {halvings} rounds"
+        );
     }
     node.memory = used(85);
     node.keep_up(&fleet);
     node.visit(&fleet, "a.late", &[message(b"lost")]);
-    assert_eq!((node.table.used_bytes(), listed(&fleet, &node, "a.late").1), (0, vec![(GapCause::Memory, 0)]));
+    assert_eq!(
+        (node.table.used_bytes(), listed(&fleet, &node, "a.late").1),
+        (0, vec![(GapCause::Memory, 0)])
+    );
     node.memory = used(50);
     (0..20).for_each(|_| node.keep_up(&fleet));
     fleet.pass(2000 * MS);

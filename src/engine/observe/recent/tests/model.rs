@@ -55,7 +55,8 @@ impl Life {
             760..820 => self.exchange(node, None, device),
             820..940 => self.nodes[node].keep_up(&self.fleet),
             940..950 => {
-                let used_bytes = FREE_MEMORY.limit_bytes / 100 * [0, 0, 0, 80, 90][self.random.random_range(0..5)];
+                let used_bytes =
+                    FREE_MEMORY.limit_bytes / 100 * [0, 0, 0, 80, 90][self.random.random_range(0..5)];
                 self.nodes[node].memory.used_bytes = used_bytes;
             }
             950..956 => {
@@ -75,11 +76,13 @@ impl Life {
         let payload_bytes = [0, 30, 200, 3000][self.random.random_range(0..4)];
         let topics: Vec<_> = (self.log.len()..self.log.len() + count).map(usize::to_be_bytes).collect();
         let payload = vec![7; payload_bytes];
-        let messages: Vec<_> = topics.iter().map(|topic| RecentMessage { topic, ..message(&payload) }).collect();
+        let messages: Vec<_> =
+            topics.iter().map(|topic| RecentMessage { topic, ..message(&payload) }).collect();
         let at = match connection {
             Some(connection) => self.nodes[node].handle(&self.fleet, connection, direction, &messages),
             None => {
-                let (owner, at) = (self.nodes[node].owner(&self.fleet, DEVICES[device]), self.fleet.moment().1);
+                let (owner, at) =
+                    (self.nodes[node].owner(&self.fleet, DEVICES[device]), self.fleet.moment().1);
                 self.nodes[node].table.add(&owner, RecentMessage { at, ..messages[0] });
                 at
             }
@@ -119,7 +122,9 @@ impl Life {
         let Self { fleet, nodes, log, causes, .. } = self;
         with_timeline(fleet, &nodes.each_ref(), DEVICES[device], |timeline| {
             causes.extend(timeline.gaps.iter().map(|it| it.gap.cause));
-            MessageDirection::BOTH.into_iter().try_for_each(|direction| compare(log, fleet, (device, direction), timeline))
+            MessageDirection::BOTH
+                .into_iter()
+                .try_for_each(|direction| compare(log, fleet, (device, direction), timeline))
         })
     }
 }
@@ -138,7 +143,8 @@ fn compare(
         let is_true = (logged.device, logged.direction, node_name(logged)) == (device, direction, found.node)
             && found.message.payload_bytes as usize == logged.payload_bytes
             && found.message.payload.iter().all(|byte| *byte == 7);
-        let is_allowed = logged.since == fleet.policy.since && (logged.may_keep_payload || found.message.payload.is_empty());
+        let is_allowed = logged.since == fleet.policy.since
+            && (logged.may_keep_payload || found.message.payload.is_empty());
         if !is_true || !is_allowed || listed.last() >= Some(&position) || listed.len() == MESSAGES_MAX {
             return Err(format!("message {position} must not follow {listed:?}"));
         }
@@ -146,7 +152,8 @@ fn compare(
     }
     // A full list vouches for everything after its oldest message.
     let first = if listed.len() == MESSAGES_MAX { listed[0] } else { 0 };
-    let own = log.iter().enumerate().skip(first).filter(|(_, it)| (it.device, it.direction) == (device, direction));
+    let own =
+        log.iter().enumerate().skip(first).filter(|(_, it)| (it.device, it.direction) == (device, direction));
     for (position, logged) in own.filter(|(position, _)| !listed.contains(position)) {
         let is_in_gap = timeline.gaps.iter().any(|it| {
             (it.node == node_name(logged) || it.gap.cause == GapCause::Off)
@@ -154,7 +161,10 @@ fn compare(
                 && it.gap.until >= logged.at
         });
         if !is_in_gap {
-            return Err(format!("message {position} of {:?} is missing from {listed:?}: {:?}", logged.at, timeline.gaps));
+            return Err(format!(
+                "message {position} of {:?} is missing from {listed:?}: {:?}",
+                logged.at, timeline.gaps
+            ));
         }
     }
     Ok(())
