@@ -15,8 +15,8 @@ jobs:
     timeout-minutes: 20
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: cargo install --locked --debug cargo-deny@0.19.0
+      - run: cargo install --locked --debug cargo-deny@0.22.3
       - run: cargo deny check advisories

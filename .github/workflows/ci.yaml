@@ -26,7 +26,7 @@ jobs:
       # Incremental compilation would fill the runner's disk.
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -50,7 +50,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
@@ -64,8 +64,8 @@ jobs:
     timeout-minutes: 20
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: cargo install --locked --debug cargo-deny@0.19.0
+      - run: cargo install --locked --debug cargo-deny@0.22.3
       - run: cargo deny check

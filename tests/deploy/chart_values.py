@@ -2,7 +2,6 @@
 
 import pathlib
 import subprocess
-import sys
 import unittest
 
 import kubernetes_validate
@@ -10,13 +9,12 @@ import yaml
 from manifests import VERSIONS, pod_template
 
 CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy/helm/rookery"
-HELM = pathlib.Path(sys.executable).absolute().with_name("helm")
 ALL_PODS = "--set=voters.replicas=0,restore.enabled=true,backup.enabled=true,backup.files.enabled=true"
 
 
 def template(values, *flags):
     secrets = "--set=secrets.existingSecret=own,tls.secretName=own"
-    command = [HELM, "template", "rookery", CHART, "--namespace=iot", secrets, "--values=-", *flags]
+    command = ["helm", "template", "rookery", CHART, "--namespace=iot", secrets, "--values=-", *flags]
     return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
 
 

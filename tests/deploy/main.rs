@@ -1,6 +1,6 @@
 //! The deployment files: valid manifests, packages that work, and the chart on a real Kubernetes.
 //!
-//! The work is done by Python programs beside this file, because their tools are: Helm and the schemas of Kubernetes
+//! The work is done by Python programs beside this file, because their tools are: the schemas of Kubernetes
 //! come from PyPI, and the devices are Paho's.
 
 use std::process::Command;

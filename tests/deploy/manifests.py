@@ -47,9 +47,8 @@ FOREIGN = {"ServiceMonitor", "PrometheusRule"}
 
 
 def template(chart, namespace, values):
-    helm = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "helm")
     sets = [word for value in values for word in ("--set", value)]
-    return subprocess.run([helm, "template", "rookery", chart, "--namespace", namespace, *sets], capture_output=True, text=True)
+    return subprocess.run(["helm", "template", "rookery", chart, "--namespace", namespace, *sets], capture_output=True, text=True)
 
 
 def render(chart, namespace, values):
@@ -152,11 +151,10 @@ def secrets_are_made_only_where_they_can_be_kept(chart):
 
 
 def plain_manifests_are_those_of_the_chart(kustomize):
-    helm = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "helm")
     written = [os.path.join(kustomize, it) for it in ("base/rookery.yaml", "restore.yaml", "restore-volume.yaml")]
     with tempfile.TemporaryDirectory() as folder:
         rendered = [os.path.join(folder, it) for it in ("all", "restore", "volume")]
-        subprocess.run([os.path.join(kustomize, "render"), *rendered], env={**os.environ, "HELM": helm}, check=True)
+        subprocess.run([os.path.join(kustomize, "render"), *rendered], check=True)
         texts = [pathlib.Path(path).read_text(encoding="utf-8") for path in rendered]
     for path, text in zip(written, texts):
         assert pathlib.Path(path).read_text(encoding="utf-8") == text, "write it anew with deploy/kustomize/render"

@@ -100,7 +100,7 @@ def connected(node: Node, username: str = "plant", password: str = PASSWORD) -> 
 def decoding(stage: Stage, count: int) -> Iterator[Workload]:
     """The same readings as JSON and as protobuf, of which an output sends one field to a webhook."""
     folder = stage.file("meter.proto", SCHEMA).parent
-    succeed(sys.executable, "-m", "grpc_tools.protoc", "-I.", "-ometer.binpb", "meter.proto", cwd=folder)
+    succeed("protoc", "-I.", "-ometer.binpb", "meter.proto", cwd=folder)
     files = descriptor_pb2.FileDescriptorSet.FromString((folder / "meter.binpb").read_bytes()).file
     reading = message_factory.GetMessages(files)["Reading"]
     decoders = {"json": "json", "protobuf": {"protobuf": {"descriptor": {"file": "meter.binpb"}, "message": "Reading"}}}

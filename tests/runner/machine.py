@@ -16,14 +16,17 @@ from .jobs import ROOT, Command, Job, Result, succeeds
 
 TESTS = ROOT / "tests"
 PYTHON = TESTS / ".venv/bin/python"
-# yandexcloud needs a release of grpcio-tools that has no wheel for a newer Python.
 PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
 
+# The newest releases on conda-forge.
 CARGO_DENY_VERSION = "0.19.0"
 GRPCURL_VERSION = "1.9.3"
+HELM_VERSION = "4.2.0"
+HELM_3_VERSION = "3.19.0"
 MDBOOK_VERSION = "0.5.2"
 VAULT_VERSION = "2.0.1"
-KEYCLOAK_VERSION = "26.7.3"
+
+KEYCLOAK_VERSION = "26.8.4"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
 
@@ -99,6 +102,8 @@ TOOLS = {
     "ext4": Tool({"e2fsprogs": "mkfs.ext4"}),
     "go": Tool(runtimes=GO),
     "grpcurl": Tool(),
+    "helm": Tool(),
+    "helm-3": Tool(),
     "influxdb": Tool({"influxdb": "influxd"}),
     "iptables": Tool({"iptables": "iptables"}),
     "java": Tool(runtimes=JAVA),
@@ -116,6 +121,7 @@ TOOLS = {
     "paho-c": Tool({"paho.mqtt.c-examples": "paho_c_pub"}),
     "postgresql": Tool({"postgresql": "pg_ctlcluster"}),
     "prometheus": Tool({"prometheus": "promtool"}),
+    "protoc": Tool({"protobuf-compiler": "protoc", "libprotobuf-dev": "/usr/include/google/protobuf/timestamp.proto"}),
     "python": Tool(pip="clients"),
     "python-linters": Tool(pip="lint"),
     "rclone": Tool({"rclone": "rclone", "fuse3": "fusermount3"}),
@@ -145,8 +151,9 @@ RECOMMENDED = {
 
 def set_environment() -> None:
     # Debian keeps servers and `ip` out of an ordinary user's path.
-    os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin:{TESTS / '.cache/cargo-deny/bin'}"
-    os.environ["PATH"] += f":{TESTS / '.cache/grpcurl/bin'}:{TESTS / '.cache/mdbook/bin'}:{TESTS / '.cache/vault/bin'}"
+    os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin"
+    for name in ("cargo-deny", "grpcurl", "helm", "mdbook", "vault"):
+        os.environ["PATH"] += f":{TESTS / '.cache' / name / 'bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
     if os.environ.get("CI"):
         # CI compiles only once.
@@ -203,22 +210,22 @@ class Installer:
         if names:
             self._create_python_environment(venv)
         for name in names:
-            manifest = TESTS / TOOLS[name].pip / "requirements.txt"
-            command: Command = [PYTHON, "-m", "pip", "install", f"--requirement={manifest}"]
-            self._install_once(name, manifest, command, stamp=venv / f"installed-{name}.txt")
+            for file, flags in {"requirements.txt": [], "requirements-no-deps.txt": ["--no-deps"]}.items():
+                manifest = TESTS / TOOLS[name].pip / file
+                command: Command = [PYTHON, "-m", "pip", "install", *flags, f"--requirement={manifest}"]
+                if manifest.exists():
+                    self._install_once(name, manifest, command, stamp=venv / f"installed-{name}-{file}")
 
     def _create_python_environment(self, venv: Path) -> None:
-        """Prefers the pinned Python, because with a newer one pip must compile some packages."""
-        pinned = f"python{PYTHON_VERSION}"
-        python = pinned if succeeds(pinned, "--version") else sys.executable
-        version = subprocess.check_output([python, "-c", "import sys; print(sys.version_info[:2])"], text=True).strip()
-        if not succeeds(PYTHON, "-c", f"import pip, sys; sys.exit(sys.version_info[:2] != {version})"):
-            self._execute("a Python environment", [python, "-m", "venv", "--clear", venv])
+        if not succeeds(PYTHON, "-c", f"import pip, sys; sys.exit(sys.version_info[:2] != {sys.version_info[:2]})"):
+            self._execute("a Python environment", [sys.executable, "-m", "venv", "--clear", venv])
 
     def _install_other_packages(self, name: str) -> None:
-        downloads = {
+        downloads: dict[str, Callable[[], bool]] = {
             "cargo-deny": self._install_cargo_deny,
             "grpcurl": self._install_grpcurl,
+            "helm": lambda: bool(shutil.which("helm")) or self._install_helm(name, HELM_VERSION),
+            "helm-3": lambda: self._install_helm(name, HELM_3_VERSION),
             "keycloak": self._install_keycloak,
             "mdbook": self._install_mdbook,
             "vault": self._install_vault,
@@ -271,6 +278,15 @@ class Installer:
         package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
         command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
         return self._execute("grpcurl", command).has_passed
+
+    def _install_helm(self, name: str, version: str) -> bool:
+        home = TESTS / ".cache" / name
+        if (home / "bin/helm").exists():
+            return True
+        command = ["env", f"GOBIN={home / 'bin'}", "go", "install", f"helm.sh/helm/v{version[0]}/cmd/helm@v{version}"]
+        if shutil.which("micromamba"):
+            command = from_conda_forge(f"kubernetes-helm={version}", home)
+        return self._execute(f"Helm {version}", command).has_passed
 
     def _install_vault(self) -> bool:
         """Debian has no package."""

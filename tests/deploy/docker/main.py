@@ -28,8 +28,6 @@ def main(binary, directory):
         print(f"not checked, because this user cannot create namespaces: {reason}")
         return
     os.chdir(directory)
-    # Helm is installed beside Python.
-    os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
     packages = directory / "packages"
     with engine.running(directory):
         (directory / "bin/rookery").symlink_to(binary)

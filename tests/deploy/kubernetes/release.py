@@ -6,7 +6,6 @@ import pathlib
 import re
 import shlex
 import shutil
-import sys
 import time
 
 from lab import REPOSITORY, wait
@@ -18,7 +17,7 @@ BEGUN = time.monotonic()
 
 
 class Release:
-    """The lab's Helm is 4, that of the tests' Python is 3."""
+    """The lab has Helm 4, and the test runner installs Helm 3."""
 
     def __init__(self, lab, namespace, helm=4):
         self.lab, self.namespace, self.helm = lab, namespace, helm
@@ -26,7 +25,7 @@ class Release:
         shutil.copytree(REPOSITORY / "deploy", self.folder / "deploy")
         (self.folder / "bin").mkdir()
         if helm == 3:
-            (self.folder / "bin/helm").symlink_to(pathlib.Path(sys.executable).absolute().with_name("helm"))
+            (self.folder / "bin/helm").symlink_to(pathlib.Path(__file__).resolve().parents[2] / ".cache/helm-3/bin/helm")
         assert self.run("helm version --short").startswith(f"v{helm}.")
 
     def say(self, step):

@@ -4,7 +4,6 @@ import datetime
 import json
 import pathlib
 import re
-import sys
 import textwrap
 
 from clients import PASSWORD, Client, properties
@@ -112,7 +111,7 @@ def cbor(recipes):
 def protobuf(recipes):
     schema, command, table, settings = blocks("Protocol Buffers")
     folder = recipes.stage.file("meter.proto", schema).parent
-    succeed(sys.executable, "-m", "grpc_tools.protoc", *command.split()[1:], cwd=folder)
+    succeed(*command.split(), cwd=folder)
     files = descriptor_pb2.FileDescriptorSet.FromString((folder / "meter.binpb").read_bytes()).file
     reading = message_factory.GetMessages(files)["meter.Reading"]
     full = reading(measured_at={"seconds": int(NOON.timestamp())}, celsius=21.3, energy_wh=2**64 - 1, state="RUNNING")
@@ -131,7 +130,7 @@ def protobuf(recipes):
 def sparkplug(recipes):
     command, table, settings = blocks("Sparkplug B")
     folder = recipes.stage.file("sparkplug_b.proto", SPARKPLUG_SCHEMA).parent
-    succeed(sys.executable, "-m", "grpc_tools.protoc", *command.split()[1:], cwd=folder)
+    succeed(*command.split(), cwd=folder)
     files = descriptor_pb2.FileDescriptorSet.FromString((folder / "sparkplug.binpb").read_bytes()).file
     payload = message_factory.GetMessages(files)["org.eclipse.tahu.protobuf.Payload"]
     cases = [
