@@ -203,14 +203,12 @@ impl<'a> DeviceTable<'a> {
 
     /// Warns if a tool appears to have rewritten `12` as `12.0`, which is a different username or label.
     fn note_whole_numbers(&mut self) {
-        if self.rows.is_empty() {
-            return;
-        }
-        let mut has_others = vec![false; self.columns.len()];
+        // `None` for a column that has values only in rows with errors.
+        let mut are_all_whole = vec![None; self.columns.len()];
         for (column, cell) in self.rows.iter().flat_map(|row| &row.cells) {
-            has_others[*column] |= !spreadsheet::is_whole_with_point(cell.trim());
+            *are_all_whole[*column].get_or_insert(true) &= spreadsheet::is_whole_with_point(cell.trim());
         }
-        for (column, _) in self.columns.iter().zip(has_others).filter(|(_, has_others)| !has_others) {
+        for (column, _) in self.columns.iter().zip(are_all_whole).filter(|(_, all)| *all == Some(true)) {
             if let Some(line) = column.first_line.filter(|_| column.is_identifying()) {
                 let remark = format!(
                     "all numbers in {:?} end in .0, which is kept; if a program added the suffix, save the \

@@ -103,6 +103,16 @@ fn corrupted_cells_are_reported_without_quoting_passwords() {
     assert!(table.notes[0].1.contains("end in .0"), "{:?}", table.notes);
 }
 
+/// A column whose values were all in rows with errors was said to end in .0.
+#[test]
+fn rows_with_errors_cause_no_note_about_whole_numbers() {
+    for text in ["id;label.site\n4,9E+12;riga\n", "id;label.site\n4,9E+12;riga\na;\n"] {
+        let table = read(text, &ALL).unwrap();
+        assert_eq!(lines(&table.errors), [2]);
+        assert!(table.notes.is_empty(), "{:?}", table.notes);
+    }
+}
+
 #[test]
 fn an_exponent_is_written_out_only_if_no_digit_is_lost() {
     let text =
