@@ -8,6 +8,7 @@ use rookery_egress::error::InvalidKey;
 use rookery_engine::domain::address::{DEVICES, REGISTRIES};
 use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::kind::Kind;
+use rookery_engine::domain::pattern::{exception, is_listed, overlap};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::mqtt::topic;
 use serde_json::Value as Json;
@@ -20,6 +21,13 @@ const MARK: &str = "receives_built_in";
 fn without_dollar(filter: &str) -> Option<&str> {
     let family = filter.split('/').next()?;
     filter.strip_prefix('$').filter(|_| [DEVICES, REGISTRIES].contains(&family))
+}
+
+/// Whether an entry of a rule can grant a topic that `filter` matches. A placeholder stands for any one level.
+fn may_cover(entry: &str, filter: &str) -> bool {
+    let levels = entry.split('/').map(|level| if level.contains('{') { "+" } else { level });
+    exception(entry).is_none()
+        && (is_listed(entry) || overlap(&levels.collect::<Vec<_>>().join("/"), filter).is_some())
 }
 
 fn built_in_filters(keys: &Json) -> impl Iterator<Item = &str> {
@@ -64,17 +72,21 @@ impl MqttKeys {
     }
 
     /// A warning for each filter that looks like built-in topics without their `$`, in a registry where such messages
-    /// can only become dead letters.
+    /// reach no device: they are custom topics there, and no rule lets a device subscribe to them.
     pub(super) fn missing_dollar_warnings(&self, catalog: &Catalog, space: &SpaceId) -> Vec<InvalidKey> {
         let SpaceId::Registry(registry) = space else { return Vec::new() };
-        let has_rules = catalog.rules(registry).is_some_and(|it| !it.rules.is_empty());
-        if has_rules || !catalog.topic_settings_of(space).strict_topics {
+        if !catalog.topic_settings_of(space).strict_topics {
             return Vec::new();
         }
+        let rules = catalog.rules(registry);
+        let patterns = || rules.iter().flat_map(|it| it.rules.list()).flat_map(|it| &it.subscribe);
         let warnings = self.receive.iter().enumerate().filter_map(|(index, filter)| {
             let (group, filter) = split_shared(filter);
             let meant = format!("${filter}");
             without_dollar(&meant)?.split('/').nth(2).and_then(Kind::parse)?;
+            if patterns().any(|pattern| may_cover(pattern, filter)) {
+                return None;
+            }
             let rule = format!(
                 "names custom topics, which need a topic rule; for built-in topics, write {group}{meant}"
             );
@@ -103,6 +115,22 @@ mod tests {
 
     fn read(keys: &Json) -> MqttKeys {
         serde_json::from_value(keys["mqtt"].clone()).unwrap()
+    }
+
+    /// Any topic rule silenced the warning, although the commands reached no device and left no dead letter.
+    #[test]
+    fn only_a_rule_for_the_same_topics_explains_a_filter_without_dollar() {
+        for (entry, covers) in [
+            ("devices/{name}/commands/#", true),
+            ("{label.kind}/#", true),
+            ("#", true),
+            ("sites/{label.site}/#", false),
+            ("devices/{name}/position", false),
+            ("$devices/{id}/commands/#", false),
+            ("{except}devices/#", false),
+        ] {
+            assert_eq!(may_cover(entry, "devices/+/commands/#"), covers, "{entry}");
+        }
     }
 
     /// With `strict_topics`, each inbound command became a dead letter.

@@ -66,6 +66,11 @@ def remote_keeps_commands(stage, mosquitto):
     plant, centre = Plant(stage), mosquitto.centre
     keys = mosquitto.output(receive=["devices/+/commands/#"]) | {"topics": []}
     assert "write $devices/+/commands/#" in plant.node.run("apply", "--dry-run", "-f", plant.fleet(out=keys), code=3)
+    # An unrelated rule silenced the warning.
+    for pattern, warns in (("sites/{name}/#", True), ("devices/{name}/commands/#", False)):
+        plant.registry["rules"] = [{"subscribe": [pattern]}]
+        same("write $devices/" in plant.node.run("apply", "--dry-run", "-f", plant.fleet(out=keys), code=3), warns)
+    del plant.registry["rules"]
     plant.registry["strict_topics"] = False
     plant.apply(out=keys)
     device = plant.connect("d1", is_kept=True).subscribe("$devices/d1/commands")
