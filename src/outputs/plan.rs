@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
-use crate::definition::{Definition, built_in_receive, queue_size};
+use crate::definition::{Definition, built_in_receive, kafka_key, queue_size};
 use crate::error::OutputError;
 use crate::host::OutputHost;
 use crate::targets;
@@ -73,6 +73,7 @@ pub(crate) async fn plan(
         headers::match_stored(http, &stored["http"]).map_err(|error| error.within("http"))?;
     }
     built_in_receive::mark(&mut keys, &stored, &space);
+    kafka_key::fill(&mut keys, &stored, &space);
     let has_keywords = host.environment.catalog.supports(Feature::OUTPUT_SIZE_KEYWORDS);
     let size_warning = queue_size::fill(&mut keys, &stored, has_keywords);
     let given = take_secrets(&mut keys)?;

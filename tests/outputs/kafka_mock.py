@@ -91,6 +91,7 @@ class Broker(socketserver.ThreadingTCPServer):
         statuses = []
         for _ in range(request.number(4)):
             partition, batch = request.number(4), request.sized(4)
+            self.cluster.batches.append(batch)
             codec, _, timestamp_ms = struct.unpack_from("!hiq", batch, 21)
             code = self.cluster.judge(codec, timestamp_ms) if self.cluster.leaders[partition] is self else NOT_LEADER
             statuses.append(struct.pack("!ihqq", partition, code, 0, -1))
@@ -102,6 +103,7 @@ class MockKafka:
 
     def __init__(self, stage, count=1):
         self.stage, self.session_ms, self.sasl_version, self.producers = stage, 0, 1, []
+        self.batches = []
         self.judge = lambda _codec, _timestamp_ms: 0
         self.brokers = [self.start_broker() for _ in range(count)]
         self.leaders = self.brokers[:1]

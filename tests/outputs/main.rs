@@ -31,7 +31,7 @@ cases!(kafka_leaders in kafka_leaders {
 cases!(kafka_settings in kafka_settings {
     unsupported_compression,
     timestamp_is_too_old,
-    broker_namespace_needs_a_key,
+    broker_namespace_is_keyed_by_client_id,
 });
 cases!(connecting in connecting { pinned_certificates, oauth, proxy, secret_url });
 cases!(identity_connections in identity_connections { proxy_and_plain_http });

@@ -5,7 +5,7 @@
 //! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
 //! [`local`] checks the targets that publish on this server. [`alarm`] has the settings of alarm rules.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
-//! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's.
+//! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's, and [`kafka_key`] adds a default.
 //! [`queue_size`] has the default of `queue.bytes`.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
@@ -13,6 +13,7 @@ pub(crate) mod alarm;
 pub(crate) mod built_in_receive;
 pub(crate) mod child;
 mod flaws;
+pub(crate) mod kafka_key;
 pub(crate) mod keys;
 pub mod local;
 pub(crate) mod oauth;

@@ -2,9 +2,11 @@
 
 import json
 
+from clients import PASSWORD, Client
 from kafka_mock import MockKafka
 from nodes import Node
 from plant import Plant
+from stage import same, until
 
 INVALID_TIMESTAMP, UNSUPPORTED_FOR_MESSAGE_FORMAT, UNSUPPORTED_COMPRESSION_TYPE = 32, 43, 76
 
@@ -42,10 +44,14 @@ def timestamp_is_too_old(stage):
     plant.until_status(waiting=0, sent=1, dead=0)
 
 
-def broker_namespace_needs_a_key(stage):
-    # Nothing said that the default key sends a whole namespace to one partition.
+def broker_namespace_is_keyed_by_client_id(stage):
+    # The default key sent a whole namespace to one partition, and a compacted topic kept one record.
     kafka, node = MockKafka(stage), Node(stage).up()
-    outputs = [{"name": "unkeyed", **kafka.output()}, {"name": "keyed", **kafka.output(key="client_id")}]
-    node.run("apply", "-f", stage.file("lab.yaml", json.dumps({"brokers": [{"name": "lab", "outputs": outputs}]})))
-    assert "kafka.key" in node.run("output", "test", "unkeyed")
-    assert "kafka.key" not in node.run("output", "test", "keyed")
+    outputs = [{"name": "out", "topics": ["#"], **kafka.output(compression="none")}]
+    lab = {"id": "lab", "name": "lab", "passwords": stage.passwords(PASSWORD), "outputs": outputs}
+    file = stage.file("lab.yaml", json.dumps({"brokers": [lab]}))
+    node.run("apply", "-f", file)
+    node.run("apply", "-f", file, "--dry-run", "--prune")
+    assert "kafka.key" not in node.run("output", "test", "out")
+    Client(stage, node.ports["mqtt"], "lab", client_id="probe-17").publish(b"21", topic="room")
+    same(b"probe-17" in until(lambda: kafka.batches, "the record")[0], True)
