@@ -1,7 +1,5 @@
 //! Extracts the certificate revocation lists (CRLs) from a PEM or DER file.
 
-use x509_parser::asn1_rs::Tag;
-
 use super::{pem, text};
 
 /// The maximum size of a CRL file.
@@ -30,7 +28,7 @@ pub fn lists(content: &[u8]) -> Result<Vec<Vec<u8>>, CrlFileError> {
     if content.len() > CRL_FILE_BYTES_MAX {
         return Err(CrlFileError::TooLarge);
     }
-    let lists = match der_lists(content) {
+    let lists = match pem::signed_objects(content) {
         Some(lists) => lists,
         None => {
             // A comment may be in any encoding.
@@ -41,31 +39,11 @@ pub fn lists(content: &[u8]) -> Result<Vec<Vec<u8>>, CrlFileError> {
                 section.decode().filter(|der| pem::is_signed_object(der)).ok_or(CrlFileError::Damaged(number))
             };
             let lists: Vec<_> = sections.map(decode).collect::<Result<_, _>>()?;
-            if !lists.is_empty() && has_der_header(content) {
+            if !lists.is_empty() && pem::has_der_header(content) {
                 return Err(CrlFileError::Mixed);
             }
             lists
         }
     };
     if lists.is_empty() { Err(CrlFileError::NoList) } else { Ok(lists) }
-}
-
-/// Whether a signed DER object begins anywhere, even one that is cut off: a long sequence that starts with a sequence.
-fn has_der_header(content: &[u8]) -> bool {
-    content.array_windows::<6>().any(|start| {
-        matches!(start, [0x30, 0x81, _, 0x30, ..] | [0x30, 0x82, _, _, 0x30, _] | [0x30, 0x83, _, _, _, 0x30])
-    })
-}
-
-/// `None` unless the content consists of signed DER objects.
-fn der_lists(mut content: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let mut lists = Vec::new();
-    while !content.is_empty() {
-        let (Tag::Sequence, _, rest) = pem::element(content)? else { return None };
-        let list = Some(&content[..content.len() - rest.len()]).filter(|der| pem::is_signed_object(der))?;
-        lists.push(list.to_vec());
-        // Downloads and editors may append a line break.
-        content = rest.trim_ascii_start();
-    }
-    Some(lists)
 }

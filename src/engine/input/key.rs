@@ -19,6 +19,11 @@ pub enum KeyFileError {
     /// One of several certificates cannot be read.
     #[error("must hold whole certificates (one of them is cut off or damaged)")]
     DamagedChain,
+    /// A DER certificate is followed by something else, or follows PEM.
+    #[error(
+        "must not mix DER with other content; convert each DER certificate with `openssl x509 -inform DER`"
+    )]
+    Mixed,
     #[error(
         "is PKCS#12 (.p12, .pfx); `openssl pkcs12 -in FILE -clcerts -nokeys` takes the certificate out of it, `openssl pkcs12 -in FILE -nocerts -nodes` the key"
     )]
@@ -53,11 +58,17 @@ pub enum KeyFileError {
 /// [`KeyFileError`] that names the format, if it is neither PEM nor a DER certificate.
 pub fn certificates(content: &[u8]) -> Result<Zeroizing<String>, KeyFileError> {
     match form(content) {
-        Some(BinaryFormat::Certificate) => Ok(Zeroizing::new(pem::encode(pem::CERTIFICATE, content))),
+        Some(BinaryFormat::Certificate) => {
+            let ders = pem::signed_objects(content).ok_or(KeyFileError::Mixed)?;
+            Ok(Zeroizing::new(ders.iter().map(|der| pem::encode(pem::CERTIFICATE, der)).collect()))
+        }
         Some(BinaryFormat::PrivateKey(_) | BinaryFormat::EncryptedKey) => Err(KeyFileError::KeyOnly),
         Some(BinaryFormat::Pkcs12) => Err(KeyFileError::Pkcs12),
         Some(BinaryFormat::Pkcs7) => Err(KeyFileError::Pkcs7),
-        None => lines(content),
+        None => lines(content).map_err(|error| {
+            let has_section = content.array_windows().any(|it| it == b"-----BEGIN ");
+            if has_section && pem::has_der_header(content) { KeyFileError::Mixed } else { error }
+        }),
     }
 }
 
@@ -178,6 +189,25 @@ mod tests {
         assert_eq!(chain(joined.as_bytes()), Ok(format!("{pem}{pem}")), "without a line break between them");
         let damaged = format!("{pem}{}", pem.replacen('M', "*", 1));
         assert_eq!(chain(damaged.as_bytes()), Err(KeyFileError::DamagedChain));
+    }
+
+    /// The same mixture made a file of CRLs lose its DER lists.
+    #[test]
+    fn no_certificate_of_a_concatenation_is_skipped() {
+        let (pem, der, key, key_der) = made();
+        let parts = [pem.as_bytes(), &der, key.as_bytes(), &key_der, b"# comment\n"];
+        for (first, second) in (0..parts.len()).flat_map(|first| (0..2).map(move |second| (first, second))) {
+            for order in [[first, second], [second, first]] {
+                let count = order.iter().filter(|it| **it < 2).count();
+                let read =
+                    chain(&order.map(|it| parts[it]).concat()).map(|text| text.matches("BEGIN").count());
+                assert!(read.is_err() || read == Ok(count), "{order:?}: {read:?}");
+            }
+        }
+        assert_eq!(chain(&[&der[..], &der, b"\n"].concat()), chain(pem.repeat(2).as_bytes()));
+        for mixed in [[pem.as_bytes(), &der], [&der, pem.as_bytes()], [&der, key.as_bytes()]] {
+            assert_eq!(certificates(&mixed.concat()), Err(KeyFileError::Mixed));
+        }
     }
 
     #[test]

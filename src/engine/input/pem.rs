@@ -187,6 +187,26 @@ pub(super) fn is_signed_object(der: &[u8]) -> bool {
     rest.is_empty()
 }
 
+/// Whether a signed DER object begins anywhere, even one that is cut off: a long sequence that starts with a sequence.
+pub(super) fn has_der_header(content: &[u8]) -> bool {
+    content.array_windows::<6>().any(|start| {
+        matches!(start, [0x30, 0x81, _, 0x30, ..] | [0x30, 0x82, _, _, 0x30, _] | [0x30, 0x83, _, _, _, 0x30])
+    })
+}
+
+/// Splits concatenated certificates or CRLs in DER. `None` if the content has anything else.
+pub(super) fn signed_objects(mut content: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut objects = Vec::new();
+    while !content.is_empty() {
+        let (Tag::Sequence, _, rest) = element(content)? else { return None };
+        let object = Some(&content[..content.len() - rest.len()]).filter(|der| is_signed_object(der))?;
+        objects.push(object.to_vec());
+        // Downloads and editors may append a line break.
+        content = rest.trim_ascii_start();
+    }
+    Some(objects)
+}
+
 /// The tag and content of the first DER element, and the remaining bytes.
 pub(super) fn element(der: &[u8]) -> Option<(Tag, &[u8], &[u8])> {
     let (rest, any) = Any::from_der(der).ok()?;
