@@ -119,6 +119,9 @@ pub struct UpdateDeviceArguments {
     /// New name
     #[arg(long)]
     pub new_name: Option<String>,
+    /// Also rename a gateway's child, whose reports are discarded until the gateway sends the new name
+    #[arg(long, requires = "new_name")]
+    pub discard: bool,
     /// New description
     #[arg(long)]
     pub description: Option<String>,

@@ -57,8 +57,9 @@ pub struct ApplyArguments {
     /// Leave these labels of existing devices as they are, in addition to `kept_labels`
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', value_parser = label_key)]
     pub keep_labels: Vec<String>,
-    /// Allow a lower session expiry or queue limit that deletes queued messages: of the named objects, or of all.
-    /// --prune deletes a named output with its messages, and a named alarm rule with its alarms
+    /// Allow a lower session expiry or queue limit that deletes queued messages, or a new name for a gateway's child:
+    /// of the named objects, or of all. --prune deletes a named output with its messages, and a named alarm rule with
+    /// its alarms
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', num_args = 0..=1, require_equals = true)]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub discard: Option<Vec<String>>,

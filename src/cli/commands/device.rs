@@ -14,7 +14,7 @@ use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as
 use crate::error::CliError;
 use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
-use crate::output::{note, print_object};
+use crate::output::print_object;
 use crate::pairs;
 use crate::resource::{DEVICE, Pages, REGISTRY, typed};
 
@@ -116,20 +116,15 @@ impl CommandContext {
         changes.set("labels", labels.transpose()?.map(|labels| json!(labels)));
         let flags = "--new-name, --description, --topic-aliases, --labels";
         let reference = arguments.target.reference();
-        let new_child_name = match &arguments.new_name {
-            Some(new_name) => {
-                self.child_name(&reference).await.filter(|name| name != new_name).and(Some(new_name))
-            }
-            None => None,
-        };
-        self.update(&DEVICE, &reference, changes, flags, arguments.wait.no_wait).await?;
-        if let Some(name) = new_child_name {
-            note(&format!(
-                "warning: the device reports through a gateway; its reports will stop unless the gateway identifies it \
-                 as {name:?}"
-            ));
+        if let Some(new_name) = arguments.new_name.as_ref().filter(|_| !arguments.discard)
+            && self.child_name(&reference).await.is_some_and(|name| name != *new_name)
+        {
+            return Err(CliError::NotDone(format!(
+                "the device reports through a gateway, and its reports will stop unless the gateway identifies it as \
+                 {new_name:?}; to rename it anyway, add --discard"
+            )));
         }
-        Ok(())
+        self.update(&DEVICE, &reference, changes, flags, arguments.wait.no_wait).await
     }
 
     /// The name of a device that reports through a gateway. The caller's next request reports any error.

@@ -97,18 +97,29 @@ def ignored_names(stage):
 
 
 def renamed_child(stage):
-    """A rename stopped a child's reports without a word."""
+    """A rename stopped a child's reports, and the command succeeded."""
     site = Site(stage)
     node = site.node
     site.apply(out=child())
     site.client().publish({}, topic="up/lamp")
     until(lambda: node.json("device", "why", "lamp")["reason"] == "VIA_GATEWAY", "the report is recorded")
-    for name, new_name, warns in [("lamp", "lamp", False), ("fan", "blower", False), ("lamp", "light", True)]:
-        same("reports will stop" in node.run("device", "update", name, "--new-name", new_name), warns)
-    # The file restores both names.
-    printed = node.run("apply", "-f", site.fleet(out=child()), "--overwrite")
-    warnings = [it for it in printed.splitlines() if "will stop" in it]
-    assert len(warnings) == 1 and 'unless the gateway identifies it as "lamp"' in warnings[0], warnings
+
+    def names():
+        return {it["name"] for it in node.json("device", "list")} & {"lamp", "light", "fan", "blower"}
+
+    node.run("device", "update", "lamp", "--new-name", "lamp")
+    node.run("device", "update", "fan", "--new-name", "blower")
+    assert "add --discard" in node.run("device", "update", "lamp", "--new-name", "light", code=1)
+    same(names(), {"lamp", "blower"})
+    node.run("device", "update", "lamp", "--new-name", "light", "--discard")
+    # The file restores both names, but the child's only with the flag that the error names.
+    apply = ["apply", "-f", site.fleet(out=child()), "--overwrite"]
+    printed = node.run(*apply, code=1)
+    assert "reports will stop" in printed, printed
+    same(names(), {"light", "fan"})
+    node.run(*apply, "--discard=fan", code=1)
+    node.run(*apply, next(word for word in printed.split() if word.startswith("--discard=")))
+    same(names(), {"lamp", "fan"})
 
 
 def two_gateways_while_leaders_die(stage):

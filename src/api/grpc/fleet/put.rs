@@ -100,8 +100,12 @@ impl ApplyContext {
             let superseded_certificates = superseded::remove(&mut put, catalog);
             let has_outdated_certificate = superseded::may_be_outdated(&put, catalog);
             let merge = self.listed.lock().options_of_device(&put, &options.merge, catalog);
-            let (merged, answer) =
-                merge_put(catalog, &mut put, &MergeOptions { has_outdated_certificate, ..merge });
+            let renames_child = self.call.discards_for_device(&put, catalog);
+            let (merged, answer) = merge_put(
+                catalog,
+                &mut put,
+                &MergeOptions { has_outdated_certificate, renames_child, ..merge },
+            );
             (merged, pb::ApplyResponse { superseded_certificates, ..answer })
         });
         if merged.is_skipped {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pb::fleet_object::Object;
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{MergeOptions, OverwriteScope, Put, PutEntity};
+use rookery_engine::domain::catalog::{Catalog, MergeOptions, OverwriteScope, Put, PutEntity};
 use rookery_engine::domain::id::OperationId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::fresh_id;
@@ -74,6 +74,22 @@ impl CallOptions {
     /// Whether the caller allows losing what a registry, broker or output with one of these names has queued.
     pub fn names_for_discard(&self, names: &[&str]) -> bool {
         self.given.discard_names.iter().any(|it| !it.is_empty() && names.contains(&it.as_str()))
+    }
+
+    /// Whether the caller allows losing the reports of the existing device that a put names by its ID.
+    pub fn discards_for_device(&self, put: &Put, catalog: &Catalog) -> bool {
+        let is_named = |given: &String| {
+            let Some(device) = put.attributes.id.as_deref().and_then(|id| catalog.device(id)) else {
+                return false;
+            };
+            let registry =
+                catalog.registry(device.registry_id.as_str()).map_or("", |it| it.attributes.name.as_str());
+            let (owner, name) = given.rsplit_once('/').unwrap_or((registry, given));
+            [registry, device.registry_id.as_str()].contains(&owner)
+                && [Some(device.id.as_str()), Some(device.name.as_str()), put.attributes.name.as_deref()]
+                    .contains(&Some(name))
+        };
+        self.given.discard || self.given.discard_names.iter().any(is_named)
     }
 }
 

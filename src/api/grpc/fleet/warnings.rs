@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use rookery_engine::domain::catalog::{Catalog, Difference, Put, PutChange, PutEntity, PutResult};
+use rookery_engine::domain::catalog::{Catalog, Put, PutEntity, PutResult};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::identity::{BoundIdentity, DeviceAdmission};
 use rookery_engine::domain::names::Names as _;
@@ -29,12 +29,7 @@ impl PermissionWarnings {
                 warnings.extend(selector_warnings(catalog, &registry, rules));
                 warnings.extend(self.once(&registry, || name_warning(catalog, &registry, rules)));
             }
-            PutEntity::Device { .. } => {
-                if result.change == PutChange::Updated {
-                    warnings.extend(of_renamed_child(catalog, result));
-                }
-                warnings.extend(self.of_unnamed_device(catalog, result));
-            }
+            PutEntity::Device { .. } => warnings.extend(self.of_unnamed_device(catalog, result)),
             PutEntity::Registry { .. } | PutEntity::Broker { .. } => {}
         }
         warnings
@@ -54,19 +49,6 @@ impl PermissionWarnings {
         self.warned_of_names.insert(registry.clone());
         Some(warning)
     }
-}
-
-/// Outputs find a child by its name. The warning must also be true of a rename that restores the gateway's name.
-fn of_renamed_child(catalog: &Catalog, result: &PutResult) -> Option<String> {
-    let name = result.differences.iter().find_map(|difference| match difference {
-        Difference::Value { field: "name", after, .. } => Some(after),
-        _ => None,
-    })?;
-    catalog.reports_via_gateway(catalog.device(&result.id)?).then(|| {
-        format!(
-            "the device reports through a gateway; its reports will stop unless the gateway identifies it as {name:?}"
-        )
-    })
 }
 
 /// Warns about a topic list that no rule uses, and about a rule that no list reaches. A file may add the two halves in

@@ -126,7 +126,7 @@ impl<'a> PartMerge<'a> {
         };
         // A put without an ID finds its device by the name.
         if attributes.id.is_some() {
-            self.text(PartKind::Name, &device.name, &mut attributes.name);
+            self.device_name(device, &mut attributes.name);
         }
         self.text(PartKind::Description, &device.description, &mut attributes.description);
         self.status(device.is_disabled, disabled);
@@ -140,6 +140,21 @@ impl<'a> PartMerge<'a> {
                 *topic_aliases =
                     Some(self.map(PartKind::Alias, &device.topic_aliases, wanted.as_ref(), |_, _| None).0);
             }
+        }
+    }
+
+    /// Outputs find a gateway's child by its name.
+    fn device_name(&mut self, device: &Device, wanted: &mut Option<SmolStr>) {
+        let recorded = self.write.writers.len();
+        self.text(PartKind::Name, &device.name, wanted);
+        let is_guarded = |name: &mut SmolStr| {
+            *name != device.name && !self.options.renames_child && self.catalog.reports_via_gateway(device)
+        };
+        if let Some(name) = wanted.take_if(is_guarded) {
+            self.write.writers.truncate(recorded);
+            let reason = "the device's reports will stop unless its gateway sends the new name";
+            let skipped = UnappliedPart::skipped("name", reason, SkipRemedy::Discard);
+            self.unapplied.push(skipped.with_values(Some(&device.name), Some(&name)));
         }
     }
 

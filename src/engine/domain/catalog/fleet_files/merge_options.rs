@@ -36,6 +36,8 @@ pub struct MergeOptions {
     pub enables: bool,
     /// Whether a listed certificate may be one that a CA has since renewed.
     pub has_outdated_certificate: bool,
+    /// Whether a gateway's child may be renamed, although its reports may stop.
+    pub renames_child: bool,
     /// When the caller began to apply the file.
     pub started_at: Timestamp,
     /// If set, all changes of the session expiry and the queue limits are skipped, for this reason.
