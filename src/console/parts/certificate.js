@@ -7,15 +7,43 @@ import { exact } from '../format.js';
 import { language, t } from '../i18n.js';
 import { field, mistake } from './form.js';
 
-/** PEM from the bytes of a file, which may hold the DER form. */
-function pem(buffer) {
-  const bytes = new Uint8Array(buffer);
-  // A certificate is a sequence that begins with another sequence. A private key begins with its version.
-  const isDer = bytes[0] === 0x30 && bytes[2 + (bytes[1] > 0x80 ? bytes[1] - 0x80 : 0)] === 0x30;
-  if (!isDer) return new TextDecoder().decode(bytes);
-  const lines = encoded(bytes).match(/.{1,64}/g);
-  return ['-----BEGIN CERTIFICATE-----', ...lines, '-----END CERTIFICATE-----', ''].join('\n');
+const SEQUENCE = 0x30;
+
+/**
+ * The size of the certificate or CRL in DER that begins at a position, or 0. Such an object is a long sequence that
+ * begins with another sequence, whereas a private key begins with its version.
+ * @param {Uint8Array} bytes
+ * @param {number} at
+ */
+function derSize(bytes, at) {
+  const digits = bytes[at + 1] - 0x80;
+  if (bytes[at] !== SEQUENCE || !(digits >= 1 && digits <= 3) || bytes[at + 2 + digits] !== SEQUENCE) return 0;
+  return bytes.subarray(at + 2, at + 2 + digits).reduce((size, byte) => size * 256 + byte, 0) + 2 + digits;
 }
+
+/**
+ * The certificates or CRLs that a file has in DER: none in a text. Undefined if the file mixes DER with anything else,
+ * because the rest could then be skipped unnoticed, or be sent although it is a private key.
+ * @param {Uint8Array} bytes
+ * @returns {Uint8Array[] | undefined}
+ */
+export function derObjects(bytes) {
+  if (!bytes.some((_, at) => derSize(bytes, at) > 0)) return [];
+  const objects = [];
+  for (let at = 0; at < bytes.length; at += 1) {
+    // Downloads and editors may append a line break.
+    if (' \r\n'.includes(String.fromCharCode(bytes[at]))) continue;
+    const size = derSize(bytes, at);
+    if (size === 0) return undefined;
+    objects.push(bytes.subarray(at, at + size));
+    at += size - 1;
+  }
+  return objects;
+}
+
+/** @param {Uint8Array} der */
+const pem = (der) =>
+  ['-----BEGIN CERTIFICATE-----', ...encoded(der).match(/.{1,64}/g), '-----END CERTIFICATE-----', ''].join('\n');
 
 const LARGEST = 64 * 1024;
 
@@ -54,9 +82,11 @@ export function certificateField(value = '') {
   const area = make('textarea', { rows: '6', spellcheck: 'false', placeholder: '-----BEGIN CERTIFICATE-----', value });
   const take = async (file) => {
     if (!file) return;
-    const text = file.size <= LARGEST ? certificatesOf(pem(await file.arrayBuffer())) : '';
+    const bytes = new Uint8Array(file.size <= LARGEST ? await file.arrayBuffer() : []);
+    const ders = derObjects(bytes);
+    const text = ders ? certificatesOf(ders.map(pem).join('') || new TextDecoder().decode(bytes)) : '';
     const isCertificate = text.includes('-----BEGIN CERTIFICATE-----');
-    const problem = file.size > LARGEST ? 'certificate.too_large' : 'certificate.not_in_file';
+    const problem = file.size > LARGEST ? 'certificate.too_large' : ders ? 'certificate.not_in_file' : 'file.mixed_der';
     node.querySelector('.error').textContent = isCertificate ? '' : t(problem, { name: file.name });
     if (isCertificate) area.value = text;
   };

@@ -5,6 +5,7 @@ import { encoded, encodedText } from '../bytes.js';
 import { make } from '../dom.js';
 import { when } from '../format.js';
 import { t } from '../i18n.js';
+import { derObjects } from './certificate.js';
 import { ask, openDialog } from './dialog.js';
 import { choice, field, form, mistake } from './form.js';
 import { say } from './notice.js';
@@ -43,6 +44,7 @@ export function crlField(hint) {
     if (file.size > FILE_BYTES_MAX) throw mistake('crl', t('crl.too_large'));
     const bytes = new Uint8Array(await file.arrayBuffer());
     const text = new TextDecoder().decode(bytes);
+    if (!derObjects(bytes)) throw mistake('crl', t('file.mixed_der', { name: file.name }));
     if (bytes[0] === DER_SEQUENCE && !text.includes('-----BEGIN ')) return encoded(bytes);
     // A private key in the same file must not leave this computer. An incomplete list is sent, and then rejected.
     const lists = text.match(/-----BEGIN X509 CRL-----[^-]*(-----END X509 CRL-----)?/g);
