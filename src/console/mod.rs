@@ -161,6 +161,7 @@ const FILES: &[(&str, &[u8])] = files! {
     "parts/remedies.js"
     "parts/revocations.js"
     "parts/rights.js"
+    "parts/rollback.js"
     "parts/rollout_form.js"
     "parts/rollouts.js"
     "parts/rules.js"

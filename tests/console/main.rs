@@ -113,6 +113,21 @@ fn every_proposed_remedy_lets_its_client_connect() {
 }
 
 #[test]
+fn a_rollback_restores_previous_values() {
+    run_standalone("rollbacks.py", "previous_values");
+}
+
+#[test]
+fn a_rollback_asks_for_missing_values() {
+    run_standalone("rollbacks.py", "missing_values");
+}
+
+#[test]
+fn axe_finds_nothing_in_rollbacks() {
+    run_standalone("rollbacks.py", "accessibility");
+}
+
+#[test]
 fn a_rollout_and_a_live_view_survive_the_loss_of_a_node() {
     run_standalone("truth.py", "node_loss");
 }

@@ -139,12 +139,10 @@ def from_search_to_done():
         browser.open(f"rollouts/{registry}/v2")
         browser.heading("v2")
         browser.press("Roll back")
-        browser.write("Merge patch", '{"serial": 1}')
-        submit(browser, "Count devices")
-        browser.says("4 devices match")
-        submit(browser, "Start rollout")
+        browser.says("4 devices will be rolled back")
+        submit(browser, "Roll back")
         browser.heading("v2-rollback")
-        assert call("GET", f"{path}/v2-rollback")["spec"]["immediate"]
+        assert call("GET", f"{path}/v2-rollback")["family"] == ["v2", "v2-retry"]
 
         # A condition that failed for every device was shown as a green `done`, without its error.
         call("POST", path, {"name": "typo", "spec": {"where": "device.name < 3", "config": {"a": 1}}})

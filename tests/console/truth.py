@@ -201,7 +201,7 @@ def leaving_an_import_asks_and_counts(it):
 
 
 def an_approval_names_its_wave(it):
-    """A double click approved two waves, and a second rollback opened the first one."""
+    """A double click approved two waves."""
     browser, names = it.browser, ["w1", "w2", "w3", "w4"]
     it.registry("waves", *({"id": name, "name": name} for name in names))
     clients = [RawClient.connected(it.node, name, auto_ack=True).subscribe("$me/device/config") for name in names]
@@ -236,14 +236,8 @@ def an_approval_names_its_wave(it):
     browser.press("Continue with unstarted devices")
     it.submit("Count devices")
     it.dialog_says("2 devices match")
-    for name in "fw-rollback", "fw-rollback-2":
-        visit(browser, "rollouts/waves/fw")
-        it.inspect("canceled rollout")
-        browser.press("Roll back")
-        browser.write("Merge patch", '{"fw": 1}')
-        it.submit("Count devices")
-        it.submit("Start rollout")
-        browser.heading(name)
+    visit(browser, "rollouts/waves/fw")
+    it.inspect("canceled rollout")
 
 
 def certificate(it, name, file):
@@ -416,6 +410,13 @@ def errors_name_the_field_and_the_rule(it):
     certificate(it, "fan", "fan")
     browser.driver.find_element("css selector", "dialog input[type=file]").send_keys(str(it.stage.folder / "fan.key"))
     it.dialog_says("fan.key contains no certificate")
+    # The DER certificate of such a file was left out, or sent together with the key behind it.
+    pem, key = ((it.stage.folder / name).read_bytes() for name in ("fan.pem", "fan.key"))
+    der = ssl.PEM_cert_to_DER_cert(pem.decode())
+    for name, content in (("first.crt", pem + der), ("second.crt", der + key)):
+        (it.stage.folder / name).write_bytes(content)
+        browser.driver.find_element("css selector", "dialog input[type=file]").send_keys(str(it.stage.folder / name))
+        it.dialog_says(f"{name} mixes DER")
 
     visit(browser, "registries/errors")
     browser.press("Add a rule")

@@ -1,4 +1,4 @@
-// One rollout: its progress by wave, its devices, and the buttons that pause, resume and cancel it.
+// One rollout: its progress by wave, its devices, and the buttons that pause, resume, cancel and undo it.
 
 import { change, exchange, get } from '../api.js';
 import { mayEdit, setPageFolder } from '../caller.js';
@@ -14,14 +14,19 @@ import { choice } from '../parts/form.js';
 import { failure } from '../parts/notice.js';
 import { pager } from '../parts/pager.js';
 import { keepingFocus, poll } from '../parts/poll.js';
+import { rollBack } from '../parts/rollback.js';
 import { newRollout } from '../parts/rollout_form.js';
 import {
   STATUSES,
   countList,
+  isRollback,
   needsAttention,
   obstacles,
+  restoresOwnValues,
+  rolloutLinks,
   rolloutNames,
   rolloutPath,
+  rolloutWarning,
   stateLabel,
   sum,
   term,
@@ -45,6 +50,8 @@ import { link } from '../router.js';
 const EVERY_S = 2;
 const PAGE_SIZE = 25;
 const NAME_CHARACTERS_MAX = 63;
+// The first data format in which the server rolls back.
+const ROLLBACK_FORMAT = 12;
 
 /**
  * Skipped devices count, because a device that was disabled after its start keeps the change.
@@ -141,24 +148,30 @@ function devicesCard(registryId, name, signal, kept) {
  * @param {{id: string, name: string}} registry
  * @param {unknown} patch with the digits that were sent
  */
-function settingsCard({ spec, createdTime, expiresTime, finishedTime }, registry, patch) {
+function settingsCard(rollout, registry, patch) {
+  const { spec, createdTime, expiresTime, finishedTime } = rollout;
   /** @param {string} text */
   const code = (text) => text && make('code', text);
   const { command } = spec;
   const payload = command?.binaryPayload ? `Base64: ${command.binaryPayload}` : command?.payload;
+  const selection = [
+    [t('devices.where'), code(spec.where) || t('rollout.all_devices')],
+    ...['doneWhen', 'failedWhen'].map((key) => [t(`rollout.key.${key}`), code(spec[key])]),
+    [t('rollout.key.waves'), spec.waves.join(', ')],
+    ...['timeout', 'watch', 'failuresMax', 'parallel'].map((key) => [t(`rollout.key.${key}`), String(spec[key])]),
+  ];
   return make(
     'section.card',
     make('h2', t(command ? 'rollout.kind.command' : 'rollout.kind.config')),
-    make('pre.payload', { tabindex: '0' }, command ? payload : written(patch, '  ')),
+    restoresOwnValues(rollout)
+      ? make('p', t('rollback.own_values'))
+      : make('pre.payload', { tabindex: '0' }, command ? payload : written(patch, '  ')),
     facts([
       [t('rollout.key.part'), code(spec.part)],
       [t('command.subtopic'), code(command?.subtopic)],
       [t('command.expect'), command?.reply ? t('rollout.yes') : ''],
       [t('registry'), make('a', { href: pageOf('registry', registry.id) }, nameOf(registry))],
-      [t('devices.where'), code(spec.where) || t('rollout.all_devices')],
-      ...['doneWhen', 'failedWhen'].map((key) => [t(`rollout.key.${key}`), code(spec[key])]),
-      [t('rollout.key.waves'), spec.waves.join(', ')],
-      ...['timeout', 'watch', 'failuresMax', 'parallel'].map((key) => [t(`rollout.key.${key}`), String(spec[key])]),
+      ...(isRollback(rollout) ? [] : selection),
       [t('created'), exact(createdTime)],
       finishedTime ? [t('rollout.finished'), exact(finishedTime)] : [t('rollout.expires'), exact(expiresTime)],
     ]),
@@ -190,7 +203,8 @@ function buttons({ name, state, reason, wave, failuresExceeded }, control, troub
     });
   const isApproval = reason === 'approval';
   const resume = isApproval ? t('rollout.approve', { n: wave + 1 }) : t('output.resume');
-  const onclick = failuresExceeded ? acceptFailures : direct('resume', isApproval ? { wave: wave + 1 } : {});
+  const named = isApproval ? { wave: wave + 1 } : { restored: reason === 'restored' };
+  const onclick = failuresExceeded ? acceptFailures : direct('resume', named);
   return [
     state === 'running' && make('button.button', { onclick: direct('pause') }, t('output.pause')),
     state === 'paused' && make('button.button', { onclick }, resume),
@@ -212,13 +226,19 @@ function freeName(name, kind, taken) {
   }
 }
 
+/** @param {string} path of a rollout */
+async function cancelIfUnfinished(path) {
+  if (!(await get(path)).finishedTime) await change('POST', `${path}:cancel`);
+}
+
 /**
  * The buttons that prepare a rollout for the failed devices or the unstarted ones, or a rollback of the changed ones.
  * @param {Rollout} rollout
  * @param {{id: string, name: string}} registry
  * @param {unknown} patch with the digits that were sent
  */
-function recoveryCard({ name, state, spec, counts, archived }, registry, patch) {
+function recoveryCard(rollout, registry, patch) {
+  const { name, state, spec, counts, archived, rolledBackBy, family } = rollout;
   const [status, trouble] = [`rollout(${JSON.stringify(name)})`, make('div')];
   /** @type {(kind: string, where: string, preset: import('../parts/rollout_form.js').Preset) => Promise<void>} */
   const open = async (kind, where, preset) => {
@@ -238,25 +258,32 @@ function recoveryCard({ name, state, spec, counts, archived }, registry, patch) 
   };
   const retry = () => repeat('retry', `${status} == "failed"`);
   const proceed = () => repeat('rest', `${spec.where && `(${spec.where}) && `}${status} == ""`);
-  const rollBack = () =>
-    open('rollback', `!(${status} in ["", "skipped"])`, {
+  const undo = async () => {
+    if ((await get('/rookery/v1/caller')).dataFormat >= ROLLBACK_FORMAT) return rollBack(registry.id, name);
+    return open('rollback', `!(${status} in ["", "skipped"])`, {
       values: { part, immediate: true },
       hint: t('rollout.roll_back_text'),
+      beforeStart: () => cancelIfUnfinished(rolloutPath(registry.id, name)),
     });
+  };
   /** @type {(act: () => Promise<void>, text: string) => HTMLElement} */
   const button = (act, text) => make('button.button', { onclick: performing(act, trouble) }, text);
-  const offered = [
-    counts.failed > 0 && button(retry, t('rollout.retry')),
-    ['canceled', 'expired'].includes(state) && !spec.bulk && button(proceed, t('rollout.proceed')),
-    !command && hasChanged(counts) && button(rollBack, t('rollout.roll_back')),
-  ];
+  const wasStopped = ['canceled', 'expired'].includes(state);
+  const offered = isRollback(rollout)
+    ? [wasStopped && button(() => rollBack(registry.id, family[0]), t('rollback.again'))]
+    : [
+        counts.failed > 0 && button(retry, t('rollout.retry')),
+        wasStopped && !spec.bulk && button(proceed, t('rollout.proceed')),
+        !command && hasChanged(counts) && button(undo, t('rollout.roll_back')),
+      ];
   return (
     !archived &&
+    !rolledBackBy &&
     offered.some(Boolean) &&
     make(
       'section.card',
       make('h2', t('rollout.recovery')),
-      make('p.soft', t('rollout.recovery_text')),
+      !isRollback(rollout) && make('p.soft', t('rollout.recovery_text')),
       make('div.actions.start', offered),
       trouble,
     )
@@ -277,6 +304,8 @@ const summary = (rollout) => [
   make('div.bar', stateLabel(rollout), countList(rollout.counts, devicesWithStatus(rollout))),
   knows(`rollout.advice.${rollout.reason}`) &&
     make(needsAttention(rollout) ? 'p.failure' : 'p.warning', t(`rollout.advice.${rollout.reason}`)),
+  Boolean(rollout.rolledBackBy) && rolloutWarning('rollback.started', rollout.registryId, [rollout.rolledBackBy]),
+  isRollback(rollout) && make('p', t('rollback.undoes'), ' ', rolloutLinks(rollout.registryId, rollout.family)),
   obstacles(rollout.finishedTime ? { ...rollout, waitingFor: [] } : rollout),
   rollout.archived && make('p.soft', t('rollout.archived')),
 ];
@@ -304,14 +333,14 @@ export async function rolloutPage({ id, name, signal, kept }) {
     const { state, reason, counts, finishedTime } = rollout;
     const controls = [state, reason, reason === 'approval' && rollout.wave, rollout.failuresExceeded];
     drawActions(controls, () => mayEdit() && buttons(rollout, control, trouble));
-    const { waitingFor, errors, overriddenBy, archived } = rollout;
-    drawStatus([state, reason, counts, waitingFor, errors, overriddenBy, archived], () => summary(rollout));
+    const { waitingFor, errors, overriddenBy, archived, rolledBackBy } = rollout;
+    drawStatus([state, reason, counts, waitingFor, errors, overriddenBy, archived, rolledBackBy], () => summary(rollout));
     drawWaves([state, rollout.wave, rollout.waves, counts], () => [
       make('h2', t('rollout.key.waves')),
       waveList(rollout, finishedTime ? undefined : rollout.wave),
     ]);
     const patch = () => parse(text).get('spec').get('config');
-    const offers = [Boolean(finishedTime), counts.failed > 0, hasChanged(counts), rollout.archived];
+    const offers = [Boolean(finishedTime), counts.failed > 0, hasChanged(counts), archived, rolledBackBy];
     drawRecovery(offers, () => mayEdit() && recoveryCard(rollout, registry, patch()));
     drawSettings([finishedTime], () => settingsCard(rollout, registry, patch()));
   };

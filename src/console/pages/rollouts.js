@@ -11,7 +11,7 @@ import { folderNote, nameWithFolder } from '../parts/folders.js';
 import { choice } from '../parts/form.js';
 import { live } from '../parts/poll.js';
 import { newRollout } from '../parts/rollout_form.js';
-import { progressBar, rolloutLink, rolloutPath, stateLabel, sum } from '../parts/rollouts.js';
+import { progressBar, restoresOwnValues, rolloutLink, rolloutPath, stateLabel, sum } from '../parts/rollouts.js';
 import { empty, table } from '../parts/table.js';
 import { go } from '../router.js';
 
@@ -31,6 +31,7 @@ const CHANGE_CHARACTERS_MAX = 40;
 function withChanges(text) {
   const exact = parse(text).get('rollouts');
   return JSON.parse(text).rollouts.map((/** @type {Rollout} */ rollout, /** @type {number} */ index) => {
+    if (restoresOwnValues(rollout)) return { ...rollout, change: t('rollback.previous_values') };
     const { command } = rollout.spec;
     const whole = command ? command.payload || command.binaryPayload : written(exact[index].get('spec').get('config'));
     const isLong = whole.length > CHANGE_CHARACTERS_MAX;

@@ -19,6 +19,7 @@ import { typedObject } from './twin.js';
  * @property {Record<string, string | boolean>} values by the names of their fields
  * @property {Record<string, unknown>} [command] the settings of a command that the form has no fields for
  * @property {string} [hint]
+ * @property {() => Promise<void>} [beforeStart]
  */
 
 // The server's defaults, shown as placeholders.
@@ -183,6 +184,7 @@ export function newRollout(registries, search, preset = { values: {} }) {
     // The server would answer with the existing rollout, as if it were new.
     if ((await rolloutNames(registryId)).includes(name)) throw mistake('name', t('rollout.name_taken'));
     const start = async () => {
+      await preset.beforeStart?.();
       await changeOnce(rolloutPath(registryId), written(request));
       location.hash = rolloutLink(registryId, name);
     };

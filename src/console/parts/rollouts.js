@@ -20,6 +20,8 @@ import { link } from '../router.js';
  * @property {string[]} waitingFor
  * @property {{name: string, devices: number, partly: number}[]} [overriddenBy]
  * @property {string[]} [overtakes]
+ * @property {string} [rolledBackBy]
+ * @property {string[]} [family] the rollouts that a rollback undoes
  * @property {number} [devicesViaGateway]
  * @property {number} errors
  * @property {string} error
@@ -47,6 +49,19 @@ export const rolloutLink = (registryId, name) => link(`rollouts/${registryId}/${
 export const rolloutNames = async (registryId) =>
   (await get(rolloutPath(registryId))).rollouts.map((/** @type {Rollout} */ { name }) => name);
 
+/** @type {(registryId: string, names: string[]) => unknown[]} */
+export const rolloutLinks = (registryId, names) =>
+  names.map((name, at) => [at > 0 && ', ', make('a', { href: rolloutLink(registryId, name) }, name)]);
+
+/** @param {Rollout} rollout */
+export const isRollback = ({ family = [] }) => family.length > 0;
+
+/**
+ * Whether this is a rollback that gives each device its own previous values, instead of one patch.
+ * @param {Rollout} rollout
+ */
+export const restoresOwnValues = (rollout) => isRollback(rollout) && Object.keys(rollout.spec.config).length === 0;
+
 /**
  * A warning that links to the rollouts that it names. Nothing if there are none.
  * @param {string} key of a text with the placeholder `names`
@@ -54,7 +69,7 @@ export const rolloutNames = async (registryId) =>
  * @param {string[]} [rollouts]
  */
 export function rolloutWarning(key, registryId, rollouts = []) {
-  const names = rollouts.map((name, at) => [at > 0 && ', ', make('a', { href: rolloutLink(registryId, name) }, name)]);
+  const names = rolloutLinks(registryId, rollouts);
   return names.length > 0 && make('p.warning', pieces(key, { names }));
 }
 
@@ -151,23 +166,25 @@ export function waveList({ waves, counts: total }, current) {
  */
 export const obstacles = ({
   registryId, waitingFor, errors, error, counts, overriddenBy = [], overtakes = [], devicesViaGateway = 0,
+  family = [],
 }) => [
   overriddenBy.map(({ name, devices, partly }) => {
     const change = name ? make('a', { href: rolloutLink(registryId, name) }, name) : t('rollout.single_commands');
+    if (family.length > 0)
+      return [
+        partly > 0 && make('p.failure', t('rollback.partly_overridden', { n: partly }), ' ', change),
+        devices > partly && make('p.soft', t('rollback.overridden', { n: devices - partly }), ' ', change),
+      ];
     return partly > 0
       ? make('p.failure', t('rollout.partly_overridden', { n: partly }), ' ', change)
       : make('p.soft', t('rollout.overridden', { n: devices }), ' ', change);
   }),
   rolloutWarning('rollout.overtakes', registryId, overtakes),
   devicesViaGateway > 0 && make('p.warning', t('rollout.via_gateway', { n: Number(devicesViaGateway) })),
-  sum(counts) === 0 && make('p.warning', t('rollout.no_matches')),
+  sum(counts) === 0 && family.length === 0 && make('p.warning', t('rollout.no_matches')),
   errors > 0 && make('p.warning', t('devices.errors', { n: errors, error })),
   waitingFor.length > 0 &&
-    make(
-      'p.warning',
-      t('rollout.waiting_for'),
-      waitingFor.map((name, index) => [index ? ', ' : ' ', make('a', { href: rolloutLink(registryId, name) }, name)]),
-    ),
+    make('p.warning', t('rollout.waiting_for'), ' ', rolloutLinks(registryId, waitingFor)),
 ];
 
 /**
