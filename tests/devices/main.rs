@@ -210,6 +210,15 @@ cases!(rollout_safety {
     doing_nothing_is_not_a_silent_success,
 });
 
+cases!(rollbacks {
+    a_running_rollout_and_its_continuation,
+    a_device_that_keeps_bad_values_fails_the_command,
+    previous_values_survive_a_restore,
+    only_a_named_wave_is_approved,
+    a_rollout_from_a_held_format,
+    nodes_are_killed,
+});
+
 cases!(bulk_changes {
     patches_and_commands,
     a_dry_run_changes_nothing,

@@ -992,10 +992,11 @@ pub struct ApplyOptions {
     /// The default folder for registries and brokers.
     #[prost(string, tag = "4")]
     pub folder_id: ::prost::alloc::string::String,
-    /// Allows a lower session expiry or queue limit that deletes queued messages. Otherwise those settings are skipped.
+    /// Allows a lower session expiry or queue limit that deletes queued messages, and renaming a gateway's child, whose
+    /// reports may stop. Otherwise those changes are skipped.
     #[prost(bool, tag = "340")]
     pub discard: bool,
-    /// As `discard`, for the registries, brokers and outputs with these IDs or names. An output is also `OWNER/NAME`.
+    /// As `discard`, for the objects with these IDs or names. An output or a device is also `OWNER/NAME`.
     /// `prune` removes a named output with its messages, and a named alarm rule with its alarms.
     #[prost(string, repeated, tag = "410")]
     pub discard_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

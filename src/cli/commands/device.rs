@@ -12,9 +12,9 @@ use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
 use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Reference, Targets};
 use crate::error::CliError;
+use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
-use crate::output::print_object;
 use crate::pairs;
 use crate::resource::{DEVICE, Pages, REGISTRY, typed};
 

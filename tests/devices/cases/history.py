@@ -15,8 +15,9 @@ def usage_shows_finished_rollouts_and_commands(stage):
 
     usage = fleet.api.get("usage")
     history = usage["history"]
-    same([history[key] for key in ("rolloutRecords", "finishedRolloutRecords", "finishedCommands")], [3, 3, 1])
-    same(usage["folders"][0]["spaces"][0]["finishedRolloutRecords"], 3)
+    # Three devices, and their one previous value, which counts as two records.
+    same([history[key] for key in ("rolloutRecords", "finishedRolloutRecords", "finishedCommands")], [5, 5, 1])
+    same(usage["folders"][0]["spaces"][0]["finishedRolloutRecords"], 5)
     assert history["finishedCommandBytes"] > 0, history
     rows = [line.replace("|", " ").split() for line in fleet.node.run("usage").splitlines()]
-    assert ["cluster", "finished_rollout_records", "3"] in rows, rows
+    assert ["cluster", "finished_rollout_records", "5"] in rows, rows

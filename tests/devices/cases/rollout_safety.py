@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+import shlex
 
 from rest import ABORTED
 from rollout_calls import IN_PLANT, PUMPS, Pumps, firmware
@@ -33,12 +34,12 @@ def the_examples_of_the_manual(stage):
 
     sleepers = sorted(set(pumps) - set(fleet.swarm.given("2.1")))
     fleet.swarm.action = lambda _name, _version: "ignores"
-    fleet.control("resume", name)
+    fleet.control("resume", name, "--wave", "2")
     fleet.until_rollout(name, "running", started=2, succeeded=5)
     fleet.swarm.put_to_sleep(sleepers)
     fleet.swarm.action = lambda _name, version: version
-    fleet.control("cancel", name)
-    fleet.node.run("rollout", "start", "-f", example(stage, "firmware-2-1-rollback"))
+    [line] = re.findall(r"^rookery (rollout rollback .*--config.*)$", MANUAL.read_text(), re.MULTILINE)
+    fleet.node.run(*shlex.split(line.replace("plant-7", "plant")))
     fleet.until_rollout("firmware-2-1-rollback", "done", succeeded=7)
     for sleeper in sleepers:
         fleet.swarm.devices[sleeper].configs.clear()
@@ -123,7 +124,8 @@ def a_rollback_reaches_disabled_devices(stage):
     def versions():
         return [(fleet.twin(it, part=PART).get("config") or {}).get("version") for it in fleet.pumps]
 
-    fleet.node.run("rollout", "start", "-f", example(stage, "firmware-2-1-rollback"))
+    # Before format 12, a rollback is such a second rollout.
+    fleet.start("firmware-2-1-rollback", firmware("2.0", where=f'!(rollout("{name}") in ["", "skipped"])', immediate=True))
     fleet.until_rollout("firmware-2-1-rollback", "done", succeeded=3)
     same(versions(), ["2.0", "2.0", "2.0", None])
     # A bulk change is a rollback only for the devices that the named rollout has changed.

@@ -70,10 +70,10 @@ def waves_and_approval(stage):
     same(fleet.node.json(*start)["created_time"], started["created_time"])
     assert "ALREADY_EXISTS" in fleet.node.run("rollout", "start", "-f", fleet.file(name, firmware("3")), code=1)
 
-    fleet.control("resume", name)
+    fleet.control("resume", name, "--wave", "2")
     same(fleet.until_rollout(name, "paused", "approval", pending=5, succeeded=5)["wave"], 2)
     same(len(fleet.swarm.given("2.1")), 5)
-    fleet.control("resume", name)
+    fleet.control("resume", name, "--wave", "3")
     assert "state: done" in fleet.node.run("rollout", "get", name, *IN_PLANT, "--wait", "100s")
     same([(it["size"], it["counts"]["succeeded"]) for it in fleet.rollout(name)["waves"]], [(2, 2), (3, 3), (5, 5)])
     same([it.configs.count("2.1") for it in fleet.swarm.devices.values()], [1] * 10)
@@ -233,7 +233,7 @@ def roles_folders_and_audit(stage):
     editor = fleet.caller(name="editor", grants=[{"folderId": "north", "role": "EDITOR"}])
     viewer = fleet.caller(name="viewer", role="VIEWER")
     reads = [("GET", ROLLOUTS + path) for path in ("", "/ours", "/ours/devices")]
-    changes = [("POST", f"{ROLLOUTS}/ours:{verb}") for verb in ("pause", "resume", "cancel")]
+    changes = [("POST", f"{ROLLOUTS}/ours:{verb}") for verb in ("pause", "resume", "cancel", "rollback")]
     for request in [*reads, *changes, ("POST", ROLLOUTS, {"spec": spec})]:
         editor.refused(NOT_FOUND, *request)
         viewer.refused(PERMISSION_DENIED, *request)
@@ -252,7 +252,8 @@ def roles_folders_and_audit(stage):
 
 
 def the_quota_pauses(stage):
-    fleet = Pumps(stage, 4, [with_quotas(stage, rollout_records_max=3)])
+    # The one distinct previous value of each rollout counts as two records.
+    fleet = Pumps(stage, 4, [with_quotas(stage, rollout_records_max=5)])
     fleet.start("first", {"where": 'device.id == "d1"', "config": {"a": 1}, "immediate": True})
     fleet.until_rollout("first", "done", succeeded=1)
     fleet.start("second", firmware("2", immediate=True))
@@ -261,7 +262,7 @@ def the_quota_pauses(stage):
     fleet.api.refused(FAILED_PRECONDITION, "GET", f"{ROLLOUTS}/first/devices")
     same([it["name"] for it in fleet.api.get(ROLLOUTS)["rollouts"]], ["second"])
     same([it["kind"] for it in fleet.api.get("warnings")["warnings"]], ["rollout_paused"])
-    fleet.node.environment["ROOKERY_QUOTAS__ROLLOUT_RECORDS_MAX"] = "4"
+    fleet.node.environment["ROOKERY_QUOTAS__ROLLOUT_RECORDS_MAX"] = "6"
     fleet.restart()
     fleet.control("resume", "second")
     fleet.until_rollout("second", "done", succeeded=4)
@@ -281,5 +282,5 @@ def restart_and_restore(stage):
     fleet.swarm.wake(fleet.pumps[2:])
     fleet.until_rollout("v2", "paused", "restored", pending=2, succeeded=2)
     same(fleet.swarm.given("2"), fleet.pumps[:2])
-    fleet.control("resume", "v2")
+    fleet.control("resume", "v2", "--restored")
     fleet.until_rollout("v2", "done", succeeded=4)
