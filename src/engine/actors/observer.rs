@@ -12,7 +12,9 @@
 //! ([`Space::select`]). They are recomputed when the entry that changes the permissions is applied, or in the
 //! background if many sessions are affected ([`crate::actors::space::reindex`]).
 
-use std::collections::{BTreeMap, HashMap};
+mod skipped_entries;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -52,7 +54,7 @@ use crate::domain::queue::QueueId;
 use crate::domain::resolve::{self, TopicOptions};
 use crate::domain::rule_selection::{RuleSelection, select_each};
 use crate::domain::session::{ClientName, CloseCause, Session, SessionId};
-use crate::domain::subscription::{Grant, SubscriptionOptions, split_shared};
+use crate::domain::subscription::{Grant, SubscriptionOptions};
 use crate::mqtt::properties::Properties;
 use crate::mqtt::qos::QoS;
 use crate::store::Effects;
@@ -538,60 +540,6 @@ impl Observer {
             }
         }
     }
-
-    /// After a snapshot is installed, closes the connections whose session is not in it. Also closes sessions that
-    /// receive messages through the Raft log: the skipped entries may have carried messages, and a connected session
-    /// must not miss any.
-    fn close_what_has_ended(&self, catalog: &Catalog) {
-        let Some(own_node) = self.own_node.get() else { return };
-        // A will may go to any topic.
-        let hides_will = catalog.last_will_index() > self.effects.effective();
-        let is_kept = |session: &Session| {
-            let misses_messages = !session.subscriptions.is_empty()
-                && (hides_will || reads_through_log(catalog, session, self.topics));
-            // Monitoring messages are not queued, so a persistent session would miss them too.
-            !misses_messages
-                && !catalog.subscriber_of(session.id).is_some_and(|it| watches_presence(it, self.topics))
-        };
-        let own = catalog
-            .all_sessions()
-            .filter(|session| session.id.node == own_node && !catalog.is_ending(session));
-        let kept: BTreeMap<OutboxSlot, u64> = own
-            .filter(|session| is_kept(session) && !catalog.carries_commands(session))
-            .map(|session| (OutboxSlot::from(session.id), session.epoch))
-            .collect();
-        let kept = Arc::new(kept);
-        // The snapshot covers every entry after the last one in effect here: none may take effect before this is done.
-        let first = self.effects.effective() + 1;
-        for shard in self.shards.iter() {
-            let guard = self.effects.hold(first);
-            shard.control(Control::Keep { kept: Arc::clone(&kept), guard: Arc::new(guard) });
-        }
-    }
-}
-
-/// Whether a session subscribes to topics whose messages are delivered through the Raft log.
-fn reads_through_log(catalog: &Catalog, session: &Session, topics: TopicOptions) -> bool {
-    let retains = catalog.keeps_retained(&session.principal.space());
-    let is_logged = |filter: &str| match session.device_type.is_application() {
-        true => resolve::application_bound(&session.principal, filter, topics)
-            .is_some_and(|it| it.covers_permanent()),
-        false => resolve::granted(&session.principal, filter, topics).is_some_and(|it| it.covers_permanent()),
-    };
-    session.subscriptions.iter().any(|(filter, _)| {
-        let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-        retains && !filter.starts_with('$') || is_logged(filter)
-    })
-}
-
-/// Whether an application subscribes to monitoring messages, which report changes of the catalog.
-fn watches_presence(session: &Session, topics: TopicOptions) -> bool {
-    session.device_type.is_application()
-        && session.subscriptions.iter().any(|(filter, _)| {
-            let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-            resolve::application_bound(&session.principal, filter, topics)
-                .is_some_and(|it| it.is_monitoring())
-        })
 }
 
 #[cfg(test)]

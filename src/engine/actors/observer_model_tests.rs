@@ -1,6 +1,8 @@
 //! A model test of what the observer keeps between commands: a cached route that claims to be valid must equal a new
 //! one, and so must the view of a shared subscription. A stale route would lose messages after a SUBACK.
 
+use std::collections::BTreeMap;
+
 use super::tests::observer;
 use super::*;
 use crate::actors::message::route_cache::Cacheable as _;

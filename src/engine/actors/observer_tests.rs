@@ -1,5 +1,6 @@
 //! Tests of the observer on a catalog without a log.
 
+use super::skipped_entries::{reads_through_log, watches_presence};
 use super::*;
 use crate::actors::routing::lookup;
 use crate::actors::space::changes::ChangeTable;
