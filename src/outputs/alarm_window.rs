@@ -9,7 +9,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_engine::actors::environment::Environment;
 use rookery_engine::domain::stamp::Stamp;
-use rookery_engine::store::isolation::stopped_partitions;
 use tokio::time::sleep;
 
 /// About 13,000 events. Each rule can exceed this by one command.
@@ -28,13 +27,8 @@ impl AlarmEventWindow {
     /// Stopped partitions are ignored, or one of them would halt every alarm.
     pub async fn until_room(&self, environment: &Environment) {
         loop {
-            let stopped = stopped_partitions(&environment.catalog, &environment.queues);
-            let first_unconsumed = environment.catalog.read(|catalog| {
-                let running =
-                    (0..catalog.partition_count()).filter(|partition| stopped >> partition & 1 == 0);
-                running.filter_map(|partition| catalog.first_unconsumed(partition)).min()
-            });
-            if self.has_room(first_unconsumed) {
+            let handle = &environment.catalog;
+            if self.has_room(handle.read(|catalog| handle.spool_progress(catalog)).first_unconsumed) {
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -50,7 +44,23 @@ impl AlarmEventWindow {
 
 #[cfg(test)]
 mod tests {
+    use rookery_engine::clock;
+    use rookery_engine::store::isolation::PartitionProgress;
+
     use super::*;
+
+    /// A partition that kept its leader, but consumed nothing, stopped the alarms of all others.
+    #[test]
+    fn a_partition_that_consumes_nothing_closes_the_window_only_for_a_while() {
+        let (window, mut progress, start) =
+            (AlarmEventWindow::default(), PartitionProgress::default(), clock::monotonic());
+        let has_room = [0, 9, 10, 60].map(|second| {
+            window.add((5 + second).into(), WINDOW_BYTES);
+            let positions = [Some(Stamp::from(1)), None].into_iter();
+            window.has_room(progress.update(positions, start + Duration::from_secs(second)).first_unconsumed)
+        });
+        assert_eq!(has_room, [false, false, true, true]);
+    }
 
     #[test]
     fn only_the_unconsumed_events_of_this_node_close_the_window() {

@@ -75,7 +75,7 @@ impl LeaderDuties {
             let left_ns = due.borrow_and_update().map(|at| at.nanoseconds.saturating_sub(now.nanoseconds));
             if left_ns != Some(0) {
                 pacing.note_idle();
-            } else if !pacing.may_tick(self.catalog.read(SpoolLevel::of), clock::monotonic()) {
+            } else if !pacing.may_tick(SpoolLevel::of(&self.catalog), clock::monotonic()) {
                 sleep(PAUSE).await;
                 continue;
             }

@@ -66,7 +66,7 @@ impl SilenceReview {
     async fn propose(&self, devices: &[DeviceId]) {
         let mut pacing = TickPacing::default();
         for piece in devices.chunks(DEVICES_PER_ENTRY_MAX.get()) {
-            while !pacing.may_tick(self.catalog.read(SpoolLevel::of), clock::monotonic()) {
+            while !pacing.may_tick(SpoolLevel::of(&self.catalog), clock::monotonic()) {
                 sleep(ENTRY_PAUSE_MIN).await;
             }
             if !self.leads() {

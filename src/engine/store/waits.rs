@@ -10,6 +10,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::isolation::PartitionProgress;
 use super::rollout_inbox::RolloutInbox;
 use crate::domain::catalog::{Catalog, Event, WillKey};
 use crate::domain::device_command::{CommandId, MailboxCommand};
@@ -38,6 +39,7 @@ pub(super) struct Waits {
     /// Signals that a rollout may have changed.
     pub(super) rollouts: watch::Sender<()>,
     pub(super) rollout_inbox: RolloutInbox,
+    pub(super) progress: Mutex<PartitionProgress>,
     /// The index of the latest entry that may have changed permissions.
     pub(super) permissions_changed_at: AtomicU64,
     pub(super) activity: Arc<ActivityWrites>,

@@ -23,8 +23,6 @@ use crate::store::queues::Queues;
 pub(super) const DELAY_TARGET: Duration = Duration::from_millis(500);
 /// That limit grows at most to this multiple of [`SPOOL_WINDOW_MIN`], which fills less than half of the spool.
 pub(super) const WINDOW_FACTOR_MAX: u64 = 5;
-/// Nobody waits for a partition that has no leader, or has consumed nothing for this long.
-pub(super) const STALL_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The spool lags once a stored message has waited this many seconds.
 pub(super) const LAG_S: u64 = 5;
@@ -141,15 +139,12 @@ impl StorePacing {
 
     /// Keeps stopped partitions from pausing publishers, for as long as the node runs.
     pub async fn watch_partitions(self: Arc<Self>, catalog: CatalogHandle, queues: Queues) {
-        let mut progress = PartitionProgress::default();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let leaderless = queues.leaderless();
-            catalog.read(|catalog| {
-                let positions = (0..catalog.partition_count()).map(|it| catalog.first_unconsumed(it));
-                let stalled = progress.stalled(positions, clock::monotonic());
-                self.stopped.store(leaderless | stalled, Ordering::Relaxed);
-                self.note_progress(catalog);
+            catalog.set_leaderless(queues.leaderless());
+            catalog.read(|current| {
+                self.stopped.store(catalog.spool_progress(current).stopped, Ordering::Relaxed);
+                self.note_progress(current);
             });
         }
     }
@@ -178,28 +173,5 @@ impl StorePacing {
         let (space, (_, messages)) =
             users.into_iter().max_by_key(|(space, (work, _))| owed(space).max(*work))?;
         Some(SpoolLag { seconds, largest_user: space.clone(), messages })
-    }
-}
-
-/// The first item that each partition has yet to consume, and since when.
-#[derive(Default)]
-pub(super) struct PartitionProgress(Vec<(Option<Stamp>, Instant)>);
-
-impl PartitionProgress {
-    /// The partitions that have stayed at one item for [`STALL_MAX`], one bit each.
-    pub(super) fn stalled(
-        &mut self,
-        positions: impl ExactSizeIterator<Item = Option<Stamp>>,
-        now: Instant,
-    ) -> u64 {
-        self.0.resize(positions.len(), (None, now));
-        let mut stalled = 0;
-        for (partition, (position, (known, since))) in positions.zip(&mut self.0).enumerate() {
-            if position.is_none() || position != *known {
-                (*known, *since) = (position, now);
-            }
-            stalled |= u64::from(now.duration_since(*since) >= STALL_MAX) << partition;
-        }
-        stalled
     }
 }

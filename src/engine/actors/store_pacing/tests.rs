@@ -1,16 +1,15 @@
 //! Tests who pauses for the log or the partitions, and when they resume.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::spool_debt::{DELAY_TARGET, LAG_S, PartitionProgress, STALL_MAX, WINDOW_FACTOR_MAX};
+use super::spool_debt::{DELAY_TARGET, LAG_S, WINDOW_FACTOR_MAX};
 use super::*;
 use crate::clock;
 use crate::domain::catalog::SpoolItem;
 use crate::domain::id::BrokerId;
 use crate::domain::queue::spool_work::SPOOL_WINDOW_MIN;
-use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::mqtt::qos::QoS;
 
@@ -203,17 +202,6 @@ fn the_window_follows_the_speed_of_the_partitions() {
     // Partitions that take longer than the target do not enlarge the window.
     fixture.consume_up_to(fixture.newest - messages_per_window() + 10, now + 4 * DELAY_TARGET);
     assert_eq!(fixture.flood(0), 10);
-}
-
-#[test]
-fn only_a_partition_that_stays_at_one_item_is_stalled() {
-    let (mut progress, start) = (PartitionProgress::default(), clock::monotonic());
-    let mut stalled = |positions: [Option<u64>; 3], elapsed| {
-        progress.stalled(positions.map(|it| it.map(Stamp::from)).into_iter(), start + elapsed)
-    };
-    assert_eq!(stalled([None, Some(1), Some(1)], Duration::ZERO), 0);
-    assert_eq!(stalled([None, Some(1), Some(2)], STALL_MAX), 0b010);
-    assert_eq!(stalled([Some(3), Some(2), Some(3)], 2 * STALL_MAX), 0);
 }
 
 #[test]
