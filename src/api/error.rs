@@ -136,9 +136,11 @@ impl ApiError {
             Self::Passwords(PoolError::Closing) => Code::Unavailable,
             Self::Store(error) => code_of_store_error(error),
             Self::Output(OutputError::Denied(_)) => Code::PermissionDenied,
-            Self::Output(OutputError::HoldsMessages { .. } | OutputError::NotRetryable { .. }) => {
-                Code::FailedPrecondition
-            }
+            Self::Output(
+                OutputError::HoldsMessages { .. }
+                | OutputError::HoldsAlarms { .. }
+                | OutputError::NotRetryable { .. },
+            ) => Code::FailedPrecondition,
             Self::Output(_) => Code::Unavailable,
         }
     }

@@ -49,7 +49,7 @@ mod middleware;
 mod names;
 mod namesakes;
 pub mod operators;
-mod output_reports;
+pub mod output_reports;
 pub mod packed;
 mod page_token;
 pub mod partitions;

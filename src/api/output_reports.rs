@@ -1,12 +1,14 @@
 //! Builds the status of outputs from their backlogs in the partitions and the counters on each node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_engine::clock;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_outputs::alarm_problems::{MeasuredProblems, RuleMeasurement};
 use rookery_outputs::backlog::OutputBacklogs;
-use rookery_outputs::{Outputs, missing_keys, recent};
+use rookery_outputs::{Outputs, recent};
 use rookery_proto::rookery::node::v1::{AskOutputs, OutputReports, answer, output_reports, question};
 use rookery_proto::rookery::outputs::v1 as pb;
 
@@ -80,6 +82,32 @@ impl NodeOutputReports {
 const RESTORED: &str =
     "is paused after a restore; once the original cluster has stopped, run `rookery output resume --all`";
 
+/// How often the problems of alarm rules are measured for the metrics, if no request does so.
+const PROBLEM_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Makes [`Outputs::alarm_problems`] current, to within a few seconds.
+pub async fn refresh_alarm_problems(outputs: &Outputs, operators: &dyn Operators) {
+    let rules = outputs.alarm_rules();
+    if rules.is_empty() {
+        return;
+    }
+    let measure = async {
+        let statuses = OutputStatuses::of(outputs, operators, &rules, None).await;
+        let problems =
+            rules.iter().map(|rule| (rule.id, (rule.revision, statuses.measurement(rule).problems())));
+        problems.collect::<MeasuredProblems>()
+    };
+    outputs.alarm_problem_cache().refresh(Box::pin(measure)).await;
+}
+
+/// Measures the problems of alarm rules for as long as the node runs.
+pub async fn watch_alarm_problems(outputs: Arc<Outputs>, operators: Arc<dyn Operators>) {
+    loop {
+        tokio::time::sleep(PROBLEM_INTERVAL).await;
+        refresh_alarm_problems(&outputs, &*operators).await;
+    }
+}
+
 /// The backlogs and node reports for a set of outputs.
 pub struct OutputStatuses {
     backlogs: OutputBacklogs,
@@ -99,6 +127,16 @@ impl OutputStatuses {
         let (backlogs, parts) =
             tokio::join!(outputs.backlogs(selected), NodeOutputReports::ask(operators, &question));
         Self { backlogs, parts }
+    }
+
+    /// What the problems of an alarm rule follow from.
+    pub fn measurement<'a>(&'a self, rule: &'a Output) -> RuleMeasurement<'a> {
+        RuleMeasurement {
+            backlog: self.backlogs.get(rule),
+            reports: self.parts.of(rule).collect(),
+            is_complete: self.backlogs.silent_partitions.is_empty() && self.parts.0.silent_nodes.is_empty(),
+            at: clock::now(),
+        }
     }
 
     /// Builds an output's status. Only editors see the target's error response, because it may quote a payload.
@@ -154,7 +192,7 @@ impl OutputStatuses {
             topic_warnings: Vec::new(),
             active_alarms: None,
             problems: Vec::new(),
-            setting_warnings: missing_keys::warnings(self.parts.of(output)),
+            setting_warnings: self.measurement(output).misspelled_keys(),
             ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),
             complaints: complaints.into_iter().flatten().collect(),

@@ -85,6 +85,7 @@ use time_sync::TimeSync;
 use tokio::sync::watch;
 use trust::SharedTrust;
 
+use crate::api::output_reports::watch_alarm_problems;
 use crate::api::publish::Publisher as _;
 use crate::config::{Config, Confinement, Limits};
 use crate::fleet::rollouts::task::{RolloutSettings, RolloutTask};
@@ -169,6 +170,7 @@ pub struct RunningNode {
     history: Arc<HistoryRecorder>,
     recent_file: RecentFile,
     listeners: listeners::Listeners,
+    time: Arc<TimeSync>,
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
     service: Threads,
@@ -253,7 +255,7 @@ pub async fn start(
         environment: &environment,
         store: &store,
         verifier: &verifier,
-        operators: &operators(&service, &store, &environment, config),
+        operators: &operators(&service, &store, &environment, &conditions.outputs, config),
         arbiters: &arbiters,
         certificate: &conditions.certificate,
         audit_log: &conditions.audit_log,
@@ -271,7 +273,7 @@ pub async fn start(
     service.spawn(task::optional("clock file", Arc::clone(&conditions.time).keep_saved()).boxed());
     let trust = conditions.trust.run(listeners.certificates_wanted());
     service.spawn(task::essential("cluster CA", trust).boxed());
-    let (outputs, history) = (conditions.outputs, conditions.history);
+    let (outputs, history, time) = (conditions.outputs, conditions.history, conditions.time);
     Ok(RunningNode {
         environment,
         store,
@@ -280,6 +282,7 @@ pub async fn start(
         history,
         recent_file,
         listeners,
+        time,
         arbiters,
         service,
         acceptor,
@@ -353,14 +356,19 @@ fn store_options(
     options
 }
 
+/// Starts asking the other nodes, which includes measuring the problems of alarm rules.
 fn operators(
     service: &Threads,
     store: &Arc<store::Store>,
     environment: &Environment,
+    outputs: &Arc<Outputs>,
     config: &Config,
 ) -> Arc<ClusterOperators> {
     let _on_service = service.enter();
-    ClusterOperators::start(Arc::clone(store), Arc::clone(&environment.spaces), config)
+    let operators = ClusterOperators::start(Arc::clone(store), Arc::clone(&environment.spaces), config);
+    let problems = watch_alarm_problems(Arc::clone(outputs), Arc::<ClusterOperators>::clone(&operators));
+    service.spawn(task::optional("alarm problems", problems).boxed());
+    operators
 }
 
 /// Starts handling requests from other nodes, and builds the components that those requests use.

@@ -18,7 +18,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::store::clock_file::SavedClock;
 use rookery_engine::store::{MemberRole, Store};
 use rookery_proto::rookery::node::v1::{AskClock, NodeClock, answer, question};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::pause_recorder::PauseRecorder;
@@ -52,6 +52,7 @@ pub struct TimeSync {
     are_listeners_open: AtomicBool,
     has_polled: watch::Sender<bool>,
     save_now: Notify,
+    saving: Mutex<()>,
 }
 
 impl TimeSync {
@@ -66,6 +67,7 @@ impl TimeSync {
             are_listeners_open: AtomicBool::new(false),
             has_polled: watch::Sender::new(false),
             save_now: Notify::new(),
+            saving: Mutex::new(()),
         }
     }
 
@@ -141,14 +143,19 @@ impl TimeSync {
                 Ok(()) => FIRST_SAVE_INTERVAL,
                 Err(_elapsed) => (2 * interval).min(SAVE_INTERVAL),
             };
-            let Some(offset_ms) = clock::offset_ms() else { continue };
-            let cluster_ns = self.last_served_ns();
-            let data_dir = self.data_dir.clone();
-            let saving =
-                tokio::task::spawn_blocking(move || SavedClock { cluster_ns, offset_ms }.write(&data_dir));
-            if let Ok(Err(error)) = saving.await {
-                tracing::debug!(%error, "cannot save the cluster time");
-            }
+            self.save().await;
+        }
+    }
+
+    /// Writes the clock file. A stopping node does so too, or its last minute would count as downtime.
+    pub async fn save(&self) {
+        let _only_writer = self.saving.lock().await;
+        let Some(offset_ms) = clock::offset_ms() else { return };
+        let (cluster_ns, data_dir) = (self.last_served_ns(), self.data_dir.clone());
+        let saving =
+            tokio::task::spawn_blocking(move || SavedClock { cluster_ns, offset_ms }.write(&data_dir));
+        if let Ok(Err(error)) = saving.await {
+            tracing::debug!(%error, "cannot save the cluster time");
         }
     }
 

@@ -102,7 +102,11 @@ impl<'a> VariableSource<'a> {
             "offline_s" => Datum::unsigned(self.offline_s()),
             "last_report_s" => Datum::unsigned(self.last_report_s()),
             "silent" => Datum::Bool(catalog.is_silent(&device.id)),
-            "alarms" => Datum::text_list(catalog.active_alarms_of(device).map(|it| it.name), budget)?,
+            "alarms" => {
+                let mut names: Vec<_> = catalog.active_alarms_of(device).map(|it| it.name).collect();
+                names.dedup();
+                Datum::text_list(names, budget)?
+            }
             "disabled" => Datum::Bool(device.is_disabled),
             "config" => self.document("config", self.twin().config.as_deref()),
             "state" => self.document("state", self.twin().state.as_deref()),

@@ -33,6 +33,16 @@ pub enum OutputError {
         /// The number of dead letters.
         dead: u64,
     },
+    /// Deleting the rule would clear alarms.
+    #[error(
+        "alarm rule {name:?} has {active} active and {muted} muted alarms; `output delete --discard` clears them"
+    )]
+    HoldsAlarms {
+        /// The rule's name.
+        name: String,
+        active: u64,
+        muted: u64,
+    },
     /// The dead letters belong to an alarm rule.
     #[error(
         "the dead letters of alarm rule {name:?} cannot be retried, because an old message would revert its \

@@ -10,7 +10,7 @@ use rookery_engine::domain::output::Output;
 use tokio::sync::watch;
 
 use crate::LOG_TARGET;
-use crate::missing_keys::MissingKeyCounter;
+use crate::alarm_findings::AlarmFindings;
 use crate::recent::RecentNames;
 
 /// The counters run from the start of the node, and survive changes to the output.
@@ -25,7 +25,7 @@ pub struct OutputHealth {
     /// Records that the target has ignored, including those of partly stored messages.
     pub ignored_rows: AtomicU64,
     pub(crate) ignored_names: RecentNames,
-    pub(crate) missing_keys: MissingKeyCounter,
+    pub(crate) alarms: AlarmFindings,
     /// Records whose topic could not be computed.
     pub unroutable: AtomicU64,
     /// Messages that a bridge discarded because they match no `receive` filter, or have looped back to it.
@@ -63,6 +63,9 @@ impl OutputHealth {
 
     /// Counts dead letters, and logs when the total reaches 1, 10, 100 and so on.
     pub(crate) fn note_dead(&self, messages: u64) {
+        if messages > 0 {
+            self.alarms.note_dead_letter();
+        }
         let before = self.dead.fetch_add(messages, Ordering::Relaxed);
         if before.checked_ilog10() != (before + messages).checked_ilog10() {
             tracing::warn!(target: LOG_TARGET, space = self.space, output = self.name, since_start = before + messages,

@@ -9,12 +9,15 @@ use rookery_engine::domain::catalog::Catalog;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::command::{QueueBatch, QueueCommand};
 use rookery_engine::store::Urgency;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::alarm_window::AlarmEventWindow;
 use crate::definition::split::binding;
 use crate::memory_pool::MemoryPool;
 use crate::turns::RenderThreads;
+
+/// How many commands with new alarms a node has under way. A measurement of the memory does not see them yet.
+const GROWING_COMMANDS_MAX: usize = 8;
 
 pub(crate) struct OutputHost {
     pub environment: Arc<Environment>,
@@ -22,6 +25,7 @@ pub(crate) struct OutputHost {
     pub memory: Arc<MemoryPool>,
     pub render_threads: RenderThreads,
     pub alarm_events: AlarmEventWindow,
+    pub alarm_growth: Semaphore,
 }
 
 impl OutputHost {
@@ -34,6 +38,7 @@ impl OutputHost {
             memory: MemoryPool::new(memory_bytes_max),
             render_threads,
             alarm_events: AlarmEventWindow::default(),
+            alarm_growth: Semaphore::new(GROWING_COMMANDS_MAX),
         }
     }
 

@@ -8,7 +8,7 @@
 //!   A failure leads to a retry or to [`dead_letters`], and is reported in [`health`].
 //!   Bridges detect [`loops`], [`gateways`] decides who may report for a child, and [`republishing`] has the rules of
 //!   the target `republish`. [`recent`] lists the last records that these two targets have left out.
-//!   [`missing_keys`] finds the misspelled keys of alarm rules, and [`alarm_problems`] says why a rule may miss alarms.
+//!   [`alarm_findings`] notes what alarm rules skip, and [`alarm_problems`] says why a rule may miss alarms.
 //! * Scheduling: [`pace`] adapts to the target's speed. [`turns`] shares the rendering threads between runners, and
 //!   [`memory_pool`] the memory. The [`alarm_window`] paces the events of all alarm rules.
 //! * Management: [`service`] is the interface for the rest of the node, and [`error`] has its errors. [`supervisor`]
@@ -20,6 +20,7 @@
 //! never appear in errors, logs or definitions.
 
 pub mod advice;
+mod alarm_findings;
 mod alarm_preview;
 pub mod alarm_problems;
 mod alarm_window;
@@ -37,7 +38,6 @@ mod host;
 mod line_protocol;
 mod loops;
 mod memory_pool;
-pub mod missing_keys;
 mod overdraft;
 mod pace;
 pub mod plan;

@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 use crate::definition::secret_url::{SECRET_URL, fill_origin};
 use crate::definition::split::{binding, take_secrets, target_of};
 use crate::definition::target::TargetKeys;
-use crate::definition::{Definition, built_in_receive, kafka_key, queue_size};
+use crate::definition::{Definition, alarm_key, built_in_receive, kafka_key, queue_size};
 use crate::error::OutputError;
 use crate::host::OutputHost;
 use crate::targets;
@@ -78,8 +78,9 @@ pub(crate) async fn plan(
     let size_warning = queue_size::fill(&mut keys, &stored, has_keywords);
     let given = take_secrets(&mut keys)?;
     fill_origin(&mut keys, &given, &stored)?;
-    let mut definition = Definition::read(&keys, &space)?;
-    check_alarm_use(&definition, before.map(|it| &**it))?;
+    let supports_keys = host.environment.catalog.supports(Feature::ALARM_KEYS);
+    let (mut definition, key_warning) =
+        read_edit(&mut keys, &space, (before.map(|it| &**it), &stored), supports_keys)?;
     let bytes_max = catalog.limits().output_queue_bytes_max;
     if definition.queue.bytes_max > bytes_max && definition.stated_limits.bytes == OutputSizeLimit::Exact {
         let rule = format!(
@@ -89,9 +90,8 @@ pub(crate) async fn plan(
         return Err(InvalidKey::new("queue.bytes", rule).into());
     }
     definition.queue.bytes_max = definition.queue.bytes_max.min(bytes_max);
-    let mut warnings =
-        definition.check_expressions(|| Definition::of_stored(&before?.definition, &space).ok())?;
-    warnings.extend(size_warning);
+    let mut warnings = definition.check_expressions(|| Definition::of_stored(before?).ok())?;
+    warnings.extend(size_warning.into_iter().chain(key_warning));
     warnings.extend(definition.overlap_warnings());
     warnings.extend(definition.setting_warnings(catalog, &space));
     let (sealed, opened) = match before {
@@ -148,15 +148,33 @@ pub(crate) async fn plan(
     Ok(OutputPlan { output, is_new: before.is_none(), warnings, differences, secrets })
 }
 
-/// Checks that an output stays an alarm rule or another output.
-fn check_alarm_use(definition: &Definition, before: Option<&Output>) -> Result<(), OutputError> {
-    let is_rule = definition.alarm.is_some();
-    if before.is_some_and(|before| before.alarm.is_some() != is_rule) {
+/// Parses the settings that follow the output `before` and its `stored` ones. An output stays an alarm rule or another
+/// output, and a rule notes whether it makes its keys as before. Also returns a warning about the keys.
+pub(crate) fn read_edit(
+    keys: &mut Json,
+    space: &SpaceId,
+    (before, stored): (Option<&Output>, &Json),
+    supports_keys: bool,
+) -> Result<(Definition, Option<InvalidKey>), InvalidKey> {
+    let has_default_key = keys["alarm"]["key"].is_null();
+    let is_keyless = alarm_key::stays_keyless(keys, before, stored, supports_keys);
+    let mut definition = Definition::read(keys, space)?;
+    if before.is_some_and(|before| before.alarm.is_some() != definition.alarm.is_some()) {
         let rule =
             "an output cannot change to or from the target alarm; delete it first, or choose another name";
-        return Err(InvalidKey::new("target", rule).into());
+        return Err(InvalidKey::new("target", rule));
     }
-    Ok(())
+    let mut warning = None;
+    if let Some(alarm) = &mut definition.alarm {
+        if is_keyless {
+            warning = alarm.remove_keys().filter(|_| has_default_key && keys["topics"] != stored["topics"]);
+        }
+        if let Some(earlier) = before.and_then(|it| Definition::of_stored(it).ok()?.alarm) {
+            alarm.rule.key_scheme =
+                earlier.rule.key_scheme.wrapping_add((!alarm.key.continues(&earlier.key)).into());
+        }
+    }
+    Ok((definition, warning))
 }
 
 /// The filters that a bridge had in earlier revisions, and no longer has. They outlast a change of the URL, which may
@@ -164,9 +182,7 @@ fn check_alarm_use(definition: &Definition, before: Option<&Output>) -> Result<(
 fn removed_filters(before: &Output, target: &TargetKeys) -> Vec<SmolStr> {
     let TargetKeys::Mqtt(keys) = target else { return Vec::new() };
     let (mut removed, current) = (before.removed_filters.clone(), keys.remote_filters());
-    if let Ok(Definition { target: TargetKeys::Mqtt(earlier), .. }) =
-        Definition::of_stored(&before.definition, &before.space)
-    {
+    if let Ok(Definition { target: TargetKeys::Mqtt(earlier), .. }) = Definition::of_stored(before) {
         removed.extend(earlier.remote_filters().into_iter().map(SmolStr::from));
     }
     removed.retain(|filter| current.iter().all(|it| it != filter.as_str()));

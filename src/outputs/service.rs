@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::alarm_problems::{self, AlarmRuleProblem};
+use crate::alarm_problems::{self, AlarmProblemCache, AlarmRuleProblem};
 use crate::backlog::OutputBacklogs;
 use crate::dead_letters::{DeadLetterAction, DeadLetterPage, DeadLetters};
 use crate::definition::Definition;
@@ -45,6 +45,7 @@ const SETTLING: Duration = Duration::from_millis(500);
 pub struct Outputs {
     host: Arc<OutputHost>,
     health: HealthTable,
+    alarm_problems: AlarmProblemCache,
     threads: Handle,
     previews: Arc<Semaphore>,
     is_stopping: watch::Sender<bool>,
@@ -76,6 +77,7 @@ impl Outputs {
         Ok(Self {
             host,
             health,
+            alarm_problems: AlarmProblemCache::default(),
             threads: runtime.handle().clone(),
             previews: Arc::new(Semaphore::new(preview::PREVIEWS_MAX)),
             is_stopping,
@@ -150,15 +152,37 @@ impl Outputs {
     pub async fn setting_warnings(&self, output: Arc<Output>) -> Vec<String> {
         let catalog = self.host.environment.catalog.view();
         let warnings = self.aside(async move {
-            let definition = Definition::of_stored(&output.definition, &output.space);
+            let definition = Definition::of_stored(&output);
             definition.map(|it| it.setting_warnings(&catalog, &output.space)).unwrap_or_default()
         });
         warnings.await.unwrap_or_default().iter().map(ToString::to_string).collect()
     }
 
-    /// The reasons for which an alarm rule may miss alarms.
+    /// The reasons for which an alarm rule may miss alarms, with the latest measurement in the cache.
     pub fn alarm_problems(&self, catalog: &Catalog, rule: &Output) -> Vec<AlarmRuleProblem> {
-        alarm_problems::of_rule(&self.host.environment, catalog, rule)
+        self.alarm_problems_with(catalog, rule, self.alarm_problems.of_rule(rule))
+    }
+
+    /// As [`Self::alarm_problems`], with problems that the caller has just measured.
+    pub fn alarm_problems_with(
+        &self,
+        catalog: &Catalog,
+        rule: &Output,
+        measured: Vec<AlarmRuleProblem>,
+    ) -> Vec<AlarmRuleProblem> {
+        alarm_problems::of_rule(&self.host.environment, catalog, rule, measured)
+    }
+
+    pub fn alarm_problem_cache(&self) -> &AlarmProblemCache {
+        &self.alarm_problems
+    }
+
+    /// All alarm rules of the cluster.
+    pub fn alarm_rules(&self) -> Vec<Arc<Output>> {
+        self.host
+            .environment
+            .catalog
+            .read(|it| it.outputs().filter(|it| it.alarm.is_some()).cloned().collect())
     }
 
     /// The backlogs of these outputs.
@@ -171,10 +195,16 @@ impl Outputs {
     /// Checks that deleting an output loses nothing. The messages of an alarm rule are of no use without the rule.
     ///
     /// # Errors
-    /// [`OutputError::HoldsMessages`], or a partition does not respond.
+    /// [`OutputError::HoldsMessages`], [`OutputError::HoldsAlarms`], or a partition does not respond.
     pub async fn check_empty(&self, output: &Arc<Output>) -> Result<(), OutputError> {
         if output.alarm.is_some() {
-            return Ok(());
+            let counts = self.host.environment.catalog.read(|catalog| catalog.alarm_counts(output));
+            return match (counts.active(), counts.muted) {
+                (0, 0) => Ok(()),
+                (active, muted) => {
+                    Err(OutputError::HoldsAlarms { name: output.name.to_string(), active, muted })
+                }
+            };
         }
         let check = async || {
             let backlogs = self.backlogs(std::slice::from_ref(output)).await;
@@ -269,8 +299,9 @@ impl Outputs {
             let (failure, failing) = health.failing();
             let (problem, answer) = failure.map(|it| (it.problem, it.answer)).unwrap_or_default();
             let lists_records = ignored_names_of == Some(id.0);
-            let revision = self.host.environment.catalog.read(|it| Some(it.output_of_queue(id)?.revision));
-            let found = health.missing_keys.findings(revision.unwrap_or_default());
+            let revision = self.host.environment.catalog.read(|it| {
+                it.output_of_queue(id).filter(|output| output.alarm.is_some()).map(|rule| rule.revision)
+            });
             output_reports::Report {
                 id: id.0,
                 sent: health.sent.load(Ordering::Relaxed),
@@ -282,14 +313,9 @@ impl Outputs {
                 unroutable: health.unroutable.load(Ordering::Relaxed),
                 failing: failing as u64,
                 fill_ppm: (self.fill(id) * 1e6) as u32,
-                missing_keys: found
-                    .missing_keys
-                    .into_iter()
-                    .map(|(key, count)| (key.into(), count))
-                    .collect(),
-                has_raise_value: found.has_value,
                 problem,
                 answer,
+                ..revision.map(|revision| health.alarms.report(revision)).unwrap_or_default()
             }
         };
         OutputReports { reports: self.health().into_iter().map(report).collect() }

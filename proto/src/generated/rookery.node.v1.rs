@@ -957,6 +957,37 @@ impl ::prost::Name for AskOutputs {
         "type.googleapis.com/rookery.node.v1.AskOutputs".into()
     }
 }
+/// What a node has noticed about an alarm rule, within the last hour.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AlarmFindings {
+    /// The messages of backends that gave `raise` a value, in the rule's present revision.
+    #[prost(uint64, tag = "1")]
+    pub backend_messages: u64,
+    /// How many payloads met one `&&` term of `raise`, and lacked each key. Keys from payloads count as the empty one.
+    #[prost(map = "string, uint64", tag = "2")]
+    pub unmatched_keys: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// Whether two topics of a device gave opposite verdicts, under a rule from format 11.
+    #[prost(bool, tag = "3")]
+    pub has_opposite_topics: bool,
+    #[prost(bool, tag = "4")]
+    pub has_dead_letters: bool,
+    /// Why an alarm was last refused; empty if none was.
+    #[prost(string, tag = "5")]
+    pub refusal: ::prost::alloc::string::String,
+    /// For how long the oldest review has been due.
+    #[prost(uint64, tag = "6")]
+    pub review_wait_s: u64,
+}
+impl ::prost::Name for AlarmFindings {
+    const NAME: &'static str = "AlarmFindings";
+    const PACKAGE: &'static str = "rookery.node.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.node.v1.AlarmFindings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.node.v1.AlarmFindings".into()
+    }
+}
 /// A node's output counters since it started.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OutputReports {
@@ -1007,6 +1038,8 @@ pub mod output_reports {
         >,
         #[prost(bool, tag = "381")]
         pub has_raise_value: bool,
+        #[prost(message, optional, tag = "382")]
+        pub alarm_findings: ::core::option::Option<super::AlarmFindings>,
     }
     impl ::prost::Name for Report {
         const NAME: &'static str = "Report";

@@ -433,8 +433,8 @@ pub mod output {
             "type.googleapis.com/rookery.outputs.v1.Output.Republish".into()
         }
     }
-    /// An alarm rule, which keeps at most one alarm for each device of a registry.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    /// An alarm rule, which keeps at most one alarm for each device of a registry and each key.
+    #[derive(Clone, PartialEq, ::prost::Message)]
     #[prost(skip_debug)]
     pub struct Alarm {
         /// The required condition that starts an alarm.
@@ -449,6 +449,19 @@ pub mod output {
         /// `info`, `warning` (the default) or `critical`.
         #[prost(string, tag = "4")]
         pub severity: ::prost::alloc::string::String,
+        /// An expression that separates the alarms of one device; empty for one alarm per device. By default, the key is
+        /// what the wildcards of the topic filter match, without the device.
+        #[prost(string, optional, tag = "5")]
+        pub key: ::core::option::Option<::prost::alloc::string::String>,
+        /// An expression for the time of a reading, in RFC 3339 or Unix seconds. By default, the time of its arrival.
+        #[prost(string, tag = "6")]
+        pub time: ::prost::alloc::string::String,
+        /// Up to 8 expressions by name, which are evaluated when an alarm starts.
+        #[prost(map = "string, string", tag = "7")]
+        pub labels: ::std::collections::HashMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
     }
     impl ::prost::Name for Alarm {
         const NAME: &'static str = "Alarm";
@@ -601,8 +614,7 @@ impl ::prost::Name for OutputStatus {
 /// A reason for which an alarm rule may miss alarms.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlarmRuleProblem {
-    /// `paused`, or `blocked` while a full output, quota or disk rejects the registry's messages. Later releases may add
-    /// other kinds.
+    /// `paused`, `lagging`, `blocked`, `failing` or `skipping`. Later releases may add other kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -813,7 +825,7 @@ impl ::prost::Name for PreviewMessage {
 /// A change to the alarm in a preview.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PreviewChange {
-    /// Seconds from the start of the sequence.
+    /// Seconds from the start of the sequence. A reading with its own time can precede that.
     #[prost(double, tag = "1")]
     pub at_s: f64,
     /// `pending`, `ended`, `raised` or `cleared`.
@@ -822,6 +834,13 @@ pub struct PreviewChange {
     /// A JSON object.
     #[prost(string, tag = "3")]
     pub fields: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "5")]
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for PreviewChange {
     const NAME: &'static str = "PreviewChange";
@@ -1208,7 +1227,7 @@ pub mod output_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Deletes an output. Fails with FAILED_PRECONDITION if it holds messages or dead letters, unless `discard` is set.
-        /// An alarm rule is always deleted, and its alarms are cleared.
+        /// An alarm rule needs `discard` only if it has active or muted alarms, which are then cleared.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteOutputRequest>,
@@ -1562,7 +1581,7 @@ pub mod output_service_server {
             Output = Result<Response<super::ListOutputsResponse>, Status>,
         > + Send;
         /// Deletes an output. Fails with FAILED_PRECONDITION if it holds messages or dead letters, unless `discard` is set.
-        /// An alarm rule is always deleted, and its alarms are cleared.
+        /// An alarm rule needs `discard` only if it has active or muted alarms, which are then cleared.
         fn delete(
             &self,
             request: Request<super::DeleteOutputRequest>,

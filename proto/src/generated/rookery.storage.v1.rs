@@ -7,6 +7,12 @@ pub struct AlarmRule {
     /// `info`, `warning` or `critical`.
     #[prost(string, tag = "2")]
     pub severity: ::prost::alloc::string::String,
+    /// False for a rule from format 11, which keeps one alarm per device.
+    #[prost(bool, tag = "3")]
+    pub has_keys: bool,
+    /// Grows when an edit changes how keys are made.
+    #[prost(uint32, tag = "4")]
+    pub key_scheme: u32,
 }
 impl ::prost::Name for AlarmRule {
     const NAME: &'static str = "AlarmRule";
@@ -28,6 +34,9 @@ pub struct AlarmMark {
     pub end: u64,
     #[prost(fixed64, tag = "3")]
     pub at: u64,
+    /// For a message with items, the index after that of its last reading. 0 stands for the whole message.
+    #[prost(uint32, tag = "4")]
+    pub item_end: u32,
 }
 impl ::prost::Name for AlarmMark {
     const NAME: &'static str = "AlarmMark";
@@ -39,18 +48,73 @@ impl ::prost::Name for AlarmMark {
         "type.googleapis.com/rookery.storage.v1.AlarmMark".into()
     }
 }
+/// One label of an alarm.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmLabel {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AlarmLabel {
+    const NAME: &'static str = "AlarmLabel";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.AlarmLabel".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.AlarmLabel".into()
+    }
+}
+/// Keeps a device's alarms from having events.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmMute {
+    #[prost(fixed64, tag = "1")]
+    pub end: u64,
+    #[prost(string, tag = "2")]
+    pub muted_by: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub comment: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AlarmMute {
+    const NAME: &'static str = "AlarmMute";
+    const PACKAGE: &'static str = "rookery.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "rookery.storage.v1.AlarmMute".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "type.googleapis.com/rookery.storage.v1.AlarmMute".into()
+    }
+}
 /// A change to the alarms of one rule.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlarmChange {
     #[prost(fixed64, tag = "1")]
     pub at: u64,
-    #[prost(oneof = "alarm_change::Change", tags = "2, 3")]
+    #[prost(oneof = "alarm_change::Change", tags = "2, 3, 4")]
     pub change: ::core::option::Option<alarm_change::Change>,
 }
 /// Nested message and enum types in `AlarmChange`.
 pub mod alarm_change {
-    /// A message of a device, or a timer.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    /// What a review has evaluated.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Review {
+        /// When the catalog learned it, if the age matters.
+        #[prost(fixed64, optional, tag = "1")]
+        pub stored_at: ::core::option::Option<u64>,
+    }
+    impl ::prost::Name for Review {
+        const NAME: &'static str = "Review";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmChange.Review".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmChange.Review".into()
+        }
+    }
+    /// A reading of a device, a timer, or the result of a review.
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Observation {
         #[prost(string, tag = "1")]
         pub device_id: ::prost::alloc::string::String,
@@ -61,6 +125,15 @@ pub mod alarm_change {
         /// A JSON object.
         #[prost(string, tag = "4")]
         pub fields: ::prost::alloc::string::String,
+        #[prost(string, tag = "5")]
+        pub key: ::prost::alloc::string::String,
+        /// The reading's own time.
+        #[prost(fixed64, optional, tag = "6")]
+        pub taken_at: ::core::option::Option<u64>,
+        #[prost(message, repeated, tag = "7")]
+        pub labels: ::prost::alloc::vec::Vec<super::AlarmLabel>,
+        #[prost(message, optional, tag = "8")]
+        pub review: ::core::option::Option<Review>,
     }
     impl ::prost::Name for Observation {
         const NAME: &'static str = "Observation";
@@ -90,6 +163,25 @@ pub mod alarm_change {
             "type.googleapis.com/rookery.storage.v1.AlarmChange.PartitionMark".into()
         }
     }
+    /// The end of a partition's review.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Reviewed {
+        #[prost(uint32, tag = "1")]
+        pub partition: u32,
+        /// The last request that the review covers.
+        #[prost(uint64, tag = "2")]
+        pub last_request: u64,
+    }
+    impl ::prost::Name for Reviewed {
+        const NAME: &'static str = "Reviewed";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmChange.Reviewed".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmChange.Reviewed".into()
+        }
+    }
     /// What an output has observed.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Batch {
@@ -101,6 +193,11 @@ pub mod alarm_change {
         pub marks: ::prost::alloc::vec::Vec<PartitionMark>,
         #[prost(message, repeated, tag = "4")]
         pub observations: ::prost::alloc::vec::Vec<Observation>,
+        #[prost(message, optional, tag = "5")]
+        pub reviewed: ::core::option::Option<Reviewed>,
+        /// The partitions in which alarms were refused for lack of memory, one bit each.
+        #[prost(uint64, tag = "6")]
+        pub refused_partitions: u64,
     }
     impl ::prost::Name for Batch {
         const NAME: &'static str = "Batch";
@@ -124,6 +221,8 @@ pub mod alarm_change {
         /// If absent, the alarms are cleared.
         #[prost(string, optional, tag = "4")]
         pub acknowledged_by: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(string, repeated, tag = "5")]
+        pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     impl ::prost::Name for Manual {
         const NAME: &'static str = "Manual";
@@ -133,6 +232,30 @@ pub mod alarm_change {
         }
         fn type_url() -> ::prost::alloc::string::String {
             "type.googleapis.com/rookery.storage.v1.AlarmChange.Manual".into()
+        }
+    }
+    /// Sets or ends the mutes of some devices.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Muting {
+        #[prost(string, tag = "1")]
+        pub registry_id: ::prost::alloc::string::String,
+        /// Empty for all rules.
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, repeated, tag = "3")]
+        pub device_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// If absent, the mutes end.
+        #[prost(message, optional, tag = "4")]
+        pub mute: ::core::option::Option<super::AlarmMute>,
+    }
+    impl ::prost::Name for Muting {
+        const NAME: &'static str = "Muting";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmChange.Muting".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmChange.Muting".into()
         }
     }
     /// What the conditions say about a message.
@@ -154,6 +277,7 @@ pub mod alarm_change {
         End = 2,
         Clear = 3,
         Keep = 4,
+        Exclude = 5,
     }
     impl Verdict {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -167,6 +291,7 @@ pub mod alarm_change {
                 Self::End => "END",
                 Self::Clear => "CLEAR",
                 Self::Keep => "KEEP",
+                Self::Exclude => "EXCLUDE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -177,6 +302,7 @@ pub mod alarm_change {
                 "END" => Some(Self::End),
                 "CLEAR" => Some(Self::Clear),
                 "KEEP" => Some(Self::Keep),
+                "EXCLUDE" => Some(Self::Exclude),
                 _ => None,
             }
         }
@@ -187,6 +313,8 @@ pub mod alarm_change {
         Observe(Batch),
         #[prost(message, tag = "3")]
         Manual(Manual),
+        #[prost(message, tag = "4")]
+        Muting(Muting),
     }
 }
 impl ::prost::Name for AlarmChange {
@@ -204,7 +332,7 @@ impl ::prost::Name for AlarmChange {
 pub struct AlarmItem {
     #[prost(fixed64, tag = "1")]
     pub output_id: u64,
-    #[prost(oneof = "alarm_item::Item", tags = "2, 3")]
+    #[prost(oneof = "alarm_item::Item", tags = "2, 3, 4, 5")]
     pub item: ::core::option::Option<alarm_item::Item>,
 }
 /// Nested message and enum types in `AlarmItem`.
@@ -221,6 +349,9 @@ pub mod alarm_item {
         /// One for each partition.
         #[prost(message, repeated, tag = "4")]
         pub marks: ::prost::alloc::vec::Vec<super::AlarmMark>,
+        /// The number of the latest request for a review.
+        #[prost(uint64, tag = "5")]
+        pub last_request: u64,
     }
     impl ::prost::Name for Rule {
         const NAME: &'static str = "Rule";
@@ -259,6 +390,9 @@ pub mod alarm_item {
         pub severity: ::prost::alloc::string::String,
         #[prost(message, optional, tag = "3")]
         pub acknowledgement: ::core::option::Option<Acknowledgement>,
+        /// Set while the alarm is muted.
+        #[prost(fixed64, optional, tag = "4")]
+        pub muted_until: ::core::option::Option<u64>,
     }
     impl ::prost::Name for Activation {
         const NAME: &'static str = "Activation";
@@ -270,8 +404,8 @@ pub mod alarm_item {
             "type.googleapis.com/rookery.storage.v1.AlarmItem.Activation".into()
         }
     }
-    /// The alarm of one device.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    /// One key of a device.
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Alarm {
         #[prost(string, tag = "1")]
         pub device_id: ::prost::alloc::string::String,
@@ -283,6 +417,25 @@ pub mod alarm_item {
         /// Absent while the alarm is pending.
         #[prost(message, optional, tag = "4")]
         pub activation: ::core::option::Option<Activation>,
+        #[prost(string, tag = "5")]
+        pub key: ::prost::alloc::string::String,
+        #[prost(uint32, tag = "6")]
+        pub key_scheme: u32,
+        /// When the starting message arrived, unless that is `start`.
+        #[prost(fixed64, optional, tag = "7")]
+        pub arrival: ::core::option::Option<u64>,
+        #[prost(message, repeated, tag = "8")]
+        pub labels: ::prost::alloc::vec::Vec<super::AlarmLabel>,
+        /// The time of the newest reading, under a rule with `time`.
+        #[prost(fixed64, optional, tag = "9")]
+        pub newest: ::core::option::Option<u64>,
+        #[prost(fixed64, optional, tag = "10")]
+        pub last_raised_at: ::core::option::Option<u64>,
+        #[prost(bool, tag = "11")]
+        pub is_cleared_by_hand: bool,
+        /// The key has no alarm, only the record of an earlier one.
+        #[prost(bool, tag = "12")]
+        pub has_ended: bool,
     }
     impl ::prost::Name for Alarm {
         const NAME: &'static str = "Alarm";
@@ -294,12 +447,78 @@ pub mod alarm_item {
             "type.googleapis.com/rookery.storage.v1.AlarmItem.Alarm".into()
         }
     }
+    /// A request to review one device.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DeviceReview {
+        #[prost(string, tag = "1")]
+        pub device_id: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub request: u64,
+    }
+    impl ::prost::Name for DeviceReview {
+        const NAME: &'static str = "DeviceReview";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmItem.DeviceReview".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmItem.DeviceReview".into()
+        }
+    }
+    /// What a rule has yet to review in one partition.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct DueReview {
+        #[prost(uint32, tag = "1")]
+        pub partition: u32,
+        /// The number of the request for all devices.
+        #[prost(uint64, optional, tag = "2")]
+        pub all: ::core::option::Option<u64>,
+        #[prost(message, repeated, tag = "3")]
+        pub devices: ::prost::alloc::vec::Vec<DeviceReview>,
+    }
+    impl ::prost::Name for DueReview {
+        const NAME: &'static str = "DueReview";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmItem.DueReview".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmItem.DueReview".into()
+        }
+    }
+    /// A mute, which has no `output_id`.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DeviceMute {
+        #[prost(string, tag = "1")]
+        pub registry_id: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub device_id: ::prost::alloc::string::String,
+        /// Empty for all rules.
+        #[prost(string, tag = "3")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "4")]
+        pub mute: ::core::option::Option<super::AlarmMute>,
+    }
+    impl ::prost::Name for DeviceMute {
+        const NAME: &'static str = "DeviceMute";
+        const PACKAGE: &'static str = "rookery.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "rookery.storage.v1.AlarmItem.DeviceMute".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "type.googleapis.com/rookery.storage.v1.AlarmItem.DeviceMute".into()
+        }
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Item {
         #[prost(message, tag = "2")]
         Rule(Rule),
         #[prost(message, tag = "3")]
         Alarm(Alarm),
+        #[prost(message, tag = "4")]
+        Review(DueReview),
+        #[prost(message, tag = "5")]
+        Mute(DeviceMute),
     }
 }
 impl ::prost::Name for AlarmItem {
@@ -313,7 +532,7 @@ impl ::prost::Name for AlarmItem {
     }
 }
 /// The fields of the lifecycle event `alarm`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AlarmDetails {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -333,6 +552,10 @@ pub struct AlarmDetails {
     /// Absent if the alarm was cleared at the time of the event.
     #[prost(fixed64, optional, tag = "7")]
     pub cleared_at: ::core::option::Option<u64>,
+    #[prost(string, tag = "8")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "9")]
+    pub labels: ::prost::alloc::vec::Vec<AlarmLabel>,
 }
 impl ::prost::Name for AlarmDetails {
     const NAME: &'static str = "AlarmDetails";
@@ -2524,7 +2747,7 @@ impl ::prost::Name for Envelope {
     }
 }
 /// A notification about a device or one of its commands.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LifecycleEvent {
     /// The last level of the event's topic.
     #[prost(string, tag = "1")]
@@ -3901,7 +4124,7 @@ impl ::prost::Name for PendingWill {
     }
 }
 /// An item that the catalog holds until every affected partition has applied it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SpoolEntry {
     #[prost(message, optional, tag = "1")]
     pub stamp: ::core::option::Option<CatalogStamp>,
@@ -3975,7 +4198,7 @@ pub mod spool_entry {
             "type.googleapis.com/rookery.storage.v1.SpoolEntry.Subscribed".into()
         }
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Item {
         #[prost(message, tag = "2")]
         Published(Published),

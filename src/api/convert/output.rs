@@ -31,18 +31,26 @@ pub fn keys_of(output: pb::Output) -> Result<Json, FieldViolation> {
 
 /// Converts an output's name and settings. Ignores unknown settings from later releases.
 pub fn keys_to_pb(output: &Output) -> pb::Output {
-    pb::Output { name: output.name.to_string(), ..keys::from_json(&output.definition) }
+    let mut keys = pb::Output { name: output.name.to_string(), ..keys::from_json(&output.definition) };
+    // Applied elsewhere, a rule from format 11 must not get keys from its wildcards.
+    if let Some(pb::output::Target::Alarm(alarm)) = &mut keys.target
+        && output.alarm.is_some_and(|rule| !rule.has_keys)
+    {
+        alarm.key = Some(String::new());
+    }
+    keys
 }
 
 /// As [`keys_to_pb`], for a caller who must not see credentials.
 pub fn keys_without_header_values(output: &Output) -> pb::Output {
     let mut settings = output.settings();
-    settings.get_mut("http").into_iter().for_each(headers::hide_values);
+    let Some(http) = settings.get_mut("http") else { return keys_to_pb(output) };
+    headers::hide_values(http);
     pb::Output { name: output.name.to_string(), ..keys::from_json(&settings.to_string()) }
 }
 
 /// Converts a problem of an alarm rule.
-pub fn alarm_rule_problem(AlarmRuleProblem { kind, message }: AlarmRuleProblem) -> pb::AlarmRuleProblem {
+pub fn alarm_rule_problem(AlarmRuleProblem { kind, message, .. }: AlarmRuleProblem) -> pb::AlarmRuleProblem {
     pb::AlarmRuleProblem { kind: kind.as_str().to_owned(), message }
 }
 

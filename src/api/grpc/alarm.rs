@@ -33,11 +33,12 @@ impl AlarmApi {
             registry: RegistryId::new(&selection.registry_id),
             name: selection.name.into(),
             devices: selection.device_ids.iter().map(|id| DeviceId::new(id.as_str())).collect(),
+            ids: Vec::new(),
             action: action(&call.caller.token),
             at: clock::now(),
         };
         let changed = self.backend.catalog_for(&call).change_alarms(change).await.map_err(ApiError::from)?;
-        Ok(Response::new(pb::ChangeAlarmsResponse { changed }))
+        Ok(Response::new(pb::ChangeAlarmsResponse { changed: changed.len() as u64 }))
     }
 }
 

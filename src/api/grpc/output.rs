@@ -69,7 +69,8 @@ impl OutputApi {
             let keys = if is_editor { keys_to_pb(output) } else { keys_without_header_values(output) };
             let topic_warnings = names::filter_warnings(&catalog, &output.space, &keys.topics);
             let active_alarms = output.alarm.is_some().then(|| catalog.active_alarms(output) as u64);
-            let problems = self.backend.outputs.alarm_problems(&catalog, output);
+            let measured = statuses.measurement(output).problems();
+            let problems = self.backend.outputs.alarm_problems_with(&catalog, output, measured);
             let status = statuses.get(output, is_editor);
             // A target's error response may quote a payload, and a header may hold a key.
             let shows_more = || !status.problem.is_empty() || keys != keys_without_header_values(output);

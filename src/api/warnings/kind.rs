@@ -332,7 +332,7 @@ impl WarningKind {
         ],
     };
 
-    /// An alarm rule may miss alarms.
+    /// An alarm rule may miss alarms. Some causes make this a notice.
     pub const ALARM_RULE_PROBLEM: Self = Self {
         code: "alarm_rule_problem",
         english: [

@@ -109,7 +109,8 @@ impl RunningNode {
         // The last messages and wills of the clients must reach the other nodes before this one reports that it has
         // stopped, and the devices' last activity must reach the log. An unreachable node does not delay the shutdown.
         let activity = self.environment.space_actors.flush_activity(&self.environment.catalog);
-        let _ = tokio::time::timeout(SENT_MAX, futures::future::join(all_sent(&self.store), activity)).await;
+        let sent = futures::future::join3(all_sent(&self.store), activity, self.time.save());
+        let _ = tokio::time::timeout(SENT_MAX, sent).await;
         self.outputs.stop().await;
         self.store.queues().hand_over().await;
         tracing::info!(target: LOG_TARGET, clean, connections, "MQTT clients are disconnected");

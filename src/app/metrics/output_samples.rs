@@ -8,6 +8,7 @@ use rookery_engine::domain::queue::QueueId;
 use rookery_engine::observe::metrics::{Family, FamilySource, SampleValue};
 use rookery_engine::store::queues::{QueueBacklog, QueueMetrics};
 use rookery_outputs::Outputs;
+use rookery_outputs::alarm_problems::AlarmProblemKind;
 
 use crate::app::parts::ListenerParts;
 
@@ -36,6 +37,7 @@ pub fn source(parts: &ListenerParts<'_>) -> FamilySource {
             ignored_rows(&outputs),
             unroutable_records(&outputs),
             catalog.read(active_alarms),
+            alarm_rule_problems(&outputs, &catalog.view()),
             Family {
                 name: "rookery_output_paused",
                 help: "1 while an `output` is paused",
@@ -95,6 +97,21 @@ fn active_alarms(catalog: &Catalog) -> Family {
     Family {
         name: "rookery_output_active_alarms",
         help: "Raised or acknowledged alarms of an `output`; every node reports the cluster's total",
+        values: values.collect(),
+    }
+}
+
+fn alarm_rule_problems(outputs: &Outputs, catalog: &Catalog) -> Family {
+    let values = catalog.outputs().filter(|it| it.alarm.is_some()).flat_map(|rule| {
+        let problems = outputs.alarm_problems(catalog, rule);
+        AlarmProblemKind::ALL.map(|kind| {
+            let labels = vec![("output", rule.id.to_string()), ("kind", kind.as_str().to_owned())];
+            (labels, SampleValue::Gauge(problems.iter().any(|it| it.kind == kind).into()))
+        })
+    });
+    Family {
+        name: "rookery_alarm_rule_problems",
+        help: "1 while the alarm rule `output` may miss alarms for a reason of this `kind`; every node reports the same",
         values: values.collect(),
     }
 }

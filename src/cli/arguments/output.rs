@@ -52,7 +52,7 @@ pub enum OutputCommand {
     Delete {
         #[command(flatten)]
         output: NamedOutput,
-        /// Also delete queued messages and dead letters
+        /// Also delete queued messages and dead letters, and clear the alarms of a rule
         #[arg(long)]
         discard: bool,
         #[command(flatten)]

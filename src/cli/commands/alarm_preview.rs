@@ -1,5 +1,6 @@
 //! The input and the result of `rookery output preview` for an alarm rule.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -50,7 +51,11 @@ fn parse_sequence(text: &str) -> Result<Json, String> {
 
 pub(super) fn change_line(change: &PreviewChange) -> String {
     let fields = if change.fields == "{}" { "" } else { change.fields.as_str() };
-    format!("{:>7} s  {:<7}  {fields}", change.at_s, change.state).trim_end().to_owned() + "\n"
+    let key =
+        if change.key.is_empty() { String::new() } else { format!("[{}]  ", change.key.escape_debug()) };
+    let labels = change.labels.iter().map(|(name, value)| format!("{name}={value:?}  "));
+    let labels: String = labels.collect::<BTreeSet<_>>().into_iter().collect();
+    format!("{:>7} s  {:<7}  {key}{labels}{fields}", change.at_s, change.state).trim_end().to_owned() + "\n"
 }
 
 /// The response with the fields of each change as an object, instead of a string.

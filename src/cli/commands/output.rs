@@ -55,8 +55,7 @@ const DEAD_COLUMNS: &[Column] = &[
 ];
 
 const PAUSED_ALARM_RULE: &str = "note: until this rule resumes, messages and timers change no alarm. Its backlog will \
-    then be replayed, and can raise and clear alarms. To mute some devices instead, exclude them by a label: \
-    `when: \"!has(device.labels.muted)\"`";
+    then be replayed, and can raise and clear alarms. To mute some devices instead, use `rookery alarm mute`";
 
 /// The findings about outputs that `rookery status` shows.
 #[derive(Debug, Default)]

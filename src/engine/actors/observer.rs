@@ -181,6 +181,7 @@ impl ApplyObserver for Observer {
             Event::SpaceCreated { .. }
             | Event::CredentialRemoved { .. }
             | Event::RegistryDisabled { .. }
+            | Event::Alarm(_)
             | Event::CommandDone { .. }
             | Event::PresenceChanged { .. }
             | Event::RolloutChanged

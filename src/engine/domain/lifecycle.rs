@@ -10,6 +10,7 @@ use serde::Serialize;
 use smol_str::SmolStr;
 
 use super::address::CanonicalTopic;
+use super::alarm::AlarmLabels;
 use super::alarm::event::AlarmDetails;
 use super::connection_event::End;
 use super::device_call::CallOutcome;
@@ -155,6 +156,9 @@ struct Payload<'a> {
 #[derive(Serialize)]
 struct AlarmPayload<'a> {
     alarm: &'a str,
+    alarm_id: String,
+    key: &'a str,
+    labels: &'a AlarmLabels,
     state: &'static str,
     severity: &'static str,
     raised_time: String,
@@ -242,6 +246,9 @@ impl LifecycleEvent {
             reported: self.silence.and_then(|it| it.has_reported),
             alarm: self.alarm.as_deref().map(|alarm| AlarmPayload {
                 alarm: &alarm.name,
+                alarm_id: alarm.id(&self.device).to_string(),
+                key: alarm.key.as_str(),
+                labels: &alarm.labels,
                 state: alarm.kind.as_str(),
                 severity: alarm.severity.as_str(),
                 raised_time: text(alarm.raised_at),

@@ -164,6 +164,12 @@ impl Intake {
     pub fn has_lifecycle(&self) -> bool {
         matches!(self, Self::Topics(filters) if filters.iter().any(|filter| filter.starts_with(LIFECYCLE)))
     }
+
+    /// Whether an alarm rule with this intake takes what the catalog knows: states or lifecycle events.
+    pub fn has_reviewable_topics(&self) -> bool {
+        let is_state = |filter: &SmolStr| filter.split('/').nth(2) == Some("state");
+        self.has_lifecycle() || matches!(self, Self::Topics(filters) if filters.iter().any(is_state))
+    }
 }
 
 /// Whether clients, rather than the server, publish to this topic.
@@ -202,6 +208,11 @@ pub fn selects(
         || topic::matches(filter, topic.as_str())
         || by_other_name()
         || alias_names(topic, aliases).any(|name| topic::matches(filter, &name))
+}
+
+/// The forms of a built-in topic, besides the canonical one, by which [`selects`] can match it.
+pub fn other_names(topic: &CanonicalTopic, aliases: &[(&str, &str)]) -> Vec<Arc<str>> {
+    alias_names(topic, aliases).chain([Rename::DollarLess.name(topic), Rename::Me.name(topic)]).collect()
 }
 
 #[cfg(test)]

@@ -4,12 +4,17 @@
 //! forward step of the clock skipped. No client could return during a pause. Stored values keep their real dates, so
 //! recording a pause changes no session or message.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::timestamp::Timestamp;
 
 /// Beyond this number, the oldest pause is moved up to the next one. That can only delay an expiry.
 const PAUSES_MAX: usize = 128;
+/// After a crash, a pause begins at the last saved time, which can be this long before the crash.
+const UNSAVED_S: u64 = 65;
+/// The first messages after a pause can precede its end, by the skew between nodes.
+const SKEW_S: u64 = 2;
 
 /// A period of the cluster time that does not count as running time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +92,20 @@ impl RunningTime {
     /// The date at which `seconds` of running time have passed since `start`.
     pub fn deadline(&self, start: Timestamp, seconds: u32) -> Timestamp {
         self.date_of(self.at(start).plus_seconds(seconds))
+    }
+
+    /// The running time, given that a message was accepted at `date`. If a pause has just begun by then, the cluster
+    /// was in fact still serving.
+    pub fn serving_at(&self, date: Timestamp) -> Cow<'_, Self> {
+        let has_just_begun = |pause: &ExpiryPause| {
+            pause.from < date
+                && date <= pause.from.plus_seconds(UNSAVED_S)
+                && date.plus_seconds(SKEW_S) < pause.to
+        };
+        let Some(index) = self.pauses.iter().rposition(has_just_begun) else { return Cow::Borrowed(self) };
+        let mut shortened = self.clone();
+        Arc::make_mut(&mut shortened.pauses)[index].from = date;
+        Cow::Owned(shortened)
     }
 
     /// Applies a change.

@@ -42,6 +42,9 @@ impl Feature {
     pub const OUTPUT_SIZE_KEYWORDS: Self = Self::since(FORMAT_12, "outputs with `queue.bytes: auto`");
     /// The catalog keeps the time of the last scheduled backup.
     pub const BACKUP_RECORDS: Self = Self::since(FORMAT_12, "records of backups");
+    /// The second version of alarms.
+    pub const ALARM_KEYS: Self =
+        Self::since(FORMAT_12, "alarm keys, items, labels, times, mutes and watches");
     /// Commands that say whether a fleet file makes a change.
     pub const WRITERS: Self = Self::since(FORMAT_12, "the records of which fleet file wrote what");
 

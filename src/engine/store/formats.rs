@@ -7,7 +7,9 @@ use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
 use crate::clock;
-use crate::domain::catalog::{Change, Command, IdentityChange, OutputChange, UpdateBroker, UpdateRegistry};
+use crate::domain::catalog::{
+    AlarmChange, Change, Command, IdentityChange, OutputChange, UpdateBroker, UpdateRegistry,
+};
 use crate::domain::output::OutputSizeLimit;
 use crate::domain::rollout::change::RolloutAction;
 use crate::domain::token::{FolderGrant, Role};
@@ -17,8 +19,16 @@ const FORMAT_WAIT: Duration = Duration::from_secs(3);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The checks of format 12. Each returns the feature that a command needs, if the previous release lacks it.
-const CHECKS: &[fn(&Command) -> Option<Feature>] =
-    &[of_settings, of_output_size, of_rollbacks, of_backups, of_writers, of_disabled_creation, of_roles];
+const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
+    of_settings,
+    of_output_size,
+    of_alarms,
+    of_rollbacks,
+    of_backups,
+    of_writers,
+    of_disabled_creation,
+    of_roles,
+];
 
 impl CatalogHandle {
     /// Waits briefly until the cluster's format supports every feature that a command uses.
@@ -119,6 +129,20 @@ fn of_output_size(command: &Command) -> Option<Feature> {
     let is_keyword = output.stated_limits.bytes != OutputSizeLimit::Exact
         && !output.settings()["queue"]["bytes"].is_null();
     is_keyword.then_some(Feature::OUTPUT_SIZE_KEYWORDS)
+}
+
+/// The previous release could not run such a rule, and would ignore IDs.
+fn of_alarms(command: &Command) -> Option<Feature> {
+    let is_new = match command {
+        Command::ChangeAlarms(AlarmChange::Mute(_)) => true,
+        Command::ChangeAlarms(AlarmChange::Manual(change)) => !change.ids.is_empty(),
+        Command::ChangeOutput(OutputChange::Put { output, .. }) => output.alarm.is_some_and(|rule| {
+            let alarm = &output.settings()["alarm"];
+            rule.has_keys || !alarm["time"].is_null() || !alarm["labels"].is_null()
+        }),
+        _ => false,
+    };
+    is_new.then_some(Feature::ALARM_KEYS)
 }
 
 /// The previous release cannot decode an attributed command.

@@ -71,6 +71,7 @@ pub mod verification;
 mod waits;
 pub mod wire;
 
+pub use alarms::{AlarmRoom, AlarmWatch, AlarmWatchError};
 pub use catalog::{CatalogHandle, MutationContext, fresh_id};
 pub use cluster::recover;
 pub use error::{OpenError, StoreError};

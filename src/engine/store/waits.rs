@@ -10,6 +10,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::alarms::AlarmFeed;
 use super::isolation::PartitionProgress;
 use super::rollout_inbox::RolloutInbox;
 use crate::domain::catalog::{Catalog, Event, WillKey};
@@ -39,6 +40,7 @@ pub(super) struct Waits {
     /// Signals that a rollout may have changed.
     pub(super) rollouts: watch::Sender<()>,
     pub(super) rollout_inbox: RolloutInbox,
+    pub(super) alarms: AlarmFeed,
     pub(super) progress: Mutex<PartitionProgress>,
     /// The index of the latest entry that may have changed permissions.
     pub(super) permissions_changed_at: AtomicU64,
@@ -80,6 +82,7 @@ impl Waits {
                     self.note_permission_change(catalog)
                 }
                 Event::RolloutChanged => self.rollouts.send_replace(()),
+                Event::Alarm(notice) => self.alarms.send(notice),
                 _ => {}
             }
         }
@@ -95,6 +98,7 @@ impl Waits {
         self.placement.send_replace(());
         self.outputs.send_replace(());
         self.rollouts.send_replace(());
+        self.alarms.interrupt();
         // A snapshot does not say which of its entries changed permissions.
         self.note_permission_change(catalog);
         self.note_due(catalog);

@@ -3,16 +3,26 @@
 use rookery_egress::error::{InvalidKey, require};
 use rookery_egress::settings::resource::time;
 use rookery_engine::domain::address::LIFECYCLE;
-use rookery_engine::domain::alarm::{AlarmRule, AlarmSeverity};
+use rookery_engine::domain::alarm::{ALARM_LABELS_MAX, AlarmRule, AlarmSeverity, RESERVED_LABELS};
 use rookery_engine::domain::lifecycle::LifecycleKind;
 use rookery_engine::domain::principal::SpaceId;
+use smol_str::SmolStr;
 
+use super::alarm_key::{AlarmKeySource, has_key_wildcard};
 use super::keys::Keys;
 use super::target::AlarmKeys;
 use super::{HOUR_MS, check_filters, lifecycle_kinds};
 use crate::expression::{Expression, Vocabulary};
 
 const FOR_MS_MAX: u64 = 30 * 24 * HOUR_MS;
+const LABEL_NAME_BYTES_MAX: usize = 64;
+
+const READS_TOPIC: &str = "is not set, and a condition reads the topic, so all topics of a device share one alarm, and \
+    a calm one clears what another has raised; set an expression such as levels[4], or \"\" if that is intended";
+const SEVERAL_FILTERS: &str = "is not set, so the topics of different filters can share one alarm, and a calm one \
+    clears what another has raised; set an expression such as topic, or \"\" if that is intended";
+const FORMAT_HELD: &str = "cannot be taken from the wildcards while the cluster writes data format 11, so the rule has \
+    one alarm per device; set it after the upgrade";
 
 /// The validated settings of an alarm rule.
 #[derive(Debug)]
@@ -20,6 +30,62 @@ pub(crate) struct AlarmDefinition {
     pub raise: Expression,
     pub clear: Option<Expression>,
     pub rule: AlarmRule,
+    pub key: AlarmKeySource,
+    pub time: Option<Expression>,
+    pub labels: Vec<(SmolStr, Expression)>,
+    pub path: MessagePath,
+    /// Why the default key may be wrong.
+    pub key_warning: Option<&'static str>,
+}
+
+impl AlarmDefinition {
+    /// Makes this a rule of format 11. Returns a warning if the default would have given it keys.
+    pub fn remove_keys(&mut self) -> Option<InvalidKey> {
+        (self.rule.has_keys, self.key_warning) = (false, None);
+        let default = std::mem::replace(&mut self.key, AlarmKeySource::Empty);
+        matches!(default, AlarmKeySource::Wildcards(_)).then(|| InvalidKey::new("alarm.key", FORMAT_HELD))
+    }
+
+    /// Whether nobody has decided that a device's topics share one alarm.
+    pub fn may_mix_topics(&self) -> bool {
+        !self.rule.has_keys && self.path != MessagePath::Lifecycle && !self.reads_topic()
+    }
+
+    pub fn conditions(&self) -> impl Iterator<Item = &Expression> {
+        std::iter::once(&self.raise).chain(&self.clear)
+    }
+
+    fn reads_topic(&self) -> bool {
+        self.conditions().any(|it| it.variables.contains("topic") || it.variables.contains("levels"))
+    }
+
+    /// All expressions, each with its key.
+    pub fn expressions(&self) -> impl Iterator<Item = (String, &Expression)> {
+        let key = if let AlarmKeySource::Expression(key) = &self.key { Some(key) } else { None };
+        let single = [
+            ("raise", Some(&self.raise)),
+            ("clear", self.clear.as_ref()),
+            ("key", key),
+            ("time", self.time.as_ref()),
+        ];
+        let single = single.into_iter().filter_map(|(name, it)| Some((format!("alarm.{name}"), it?)));
+        single.chain(self.labels.iter().map(|(name, it)| (format!("alarm.labels.{name}"), it)))
+    }
+
+    fn use_default_key(&mut self, filters: &[String]) {
+        let has_wildcards = filters.iter().any(|filter| has_key_wildcard(filter));
+        if self.path == MessagePath::Lifecycle {
+            return;
+        }
+        if self.reads_topic() {
+            self.key_warning = (has_wildcards || filters.len() > 1).then_some(READS_TOPIC);
+            return;
+        }
+        self.key_warning = (filters.len() > 1).then_some(SEVERAL_FILTERS);
+        if has_wildcards {
+            self.key = AlarmKeySource::Wildcards(filters.iter().map(SmolStr::new).collect());
+        }
+    }
 }
 
 impl AlarmKeys {
@@ -27,7 +93,6 @@ impl AlarmKeys {
     pub(super) fn read(&self, keys: &Keys, space: &SpaceId) -> Result<AlarmDefinition, InvalidKey> {
         require(matches!(space, SpaceId::Registry(_)), "alarm", "is for registries")?;
         for (key, is_given) in [
-            ("each", keys.each.is_some()),
             ("format", keys.format.is_some()),
             ("stream", keys.stream.is_some()),
             ("parallel", keys.parallel.is_some()),
@@ -55,14 +120,59 @@ impl AlarmKeys {
                 InvalidKey::new("alarm.severity", format!("must be info, warning or critical (got {text:?})"))
             })
         })?;
+        let vocabulary = if keys.each.is_some() { Vocabulary::AlarmItem } else { Vocabulary::Alarm };
         let compile = |key: &str, source: &str| {
-            Expression::compile(source, Vocabulary::Alarm).map_err(|error| InvalidKey::new(key, error))
+            Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
-        Ok(AlarmDefinition {
+        self.check_labels()?;
+        let labels = self.labels.iter();
+        let labels =
+            labels.map(|(name, it)| Ok((SmolStr::new(name), compile(&format!("alarm.labels.{name}"), it)?)));
+        let mut alarm = AlarmDefinition {
             raise: compile("alarm.raise", &self.raise)?,
             clear: self.clear.as_deref().map(|source| compile("alarm.clear", source)).transpose()?,
-            rule: AlarmRule { for_s: pending_for.as_secs() as u32, severity },
-        })
+            rule: AlarmRule { for_s: pending_for.as_secs() as u32, severity, has_keys: true, key_scheme: 0 },
+            key: AlarmKeySource::Empty,
+            time: self.time.as_deref().map(|source| compile("alarm.time", source)).transpose()?,
+            labels: labels.collect::<Result<_, InvalidKey>>()?,
+            path: MessagePath::of(first).map_err(|rule| InvalidKey::new("topics[0]", rule))?,
+            key_warning: None,
+        };
+        require(
+            keys.each.is_none() || alarm.raise.variables.contains("item"),
+            "alarm.raise",
+            "must read `item`, because the rule has `each`",
+        )?;
+        match self.key.as_deref() {
+            None => alarm.use_default_key(&keys.topics),
+            Some("") => {}
+            Some(source) => alarm.key = AlarmKeySource::Expression(compile("alarm.key", source)?),
+        }
+        Ok(alarm)
+    }
+
+    /// The names are those that Prometheus allows.
+    fn check_labels(&self) -> Result<(), InvalidKey> {
+        let count = self.labels.len();
+        let too_many = format!("must have at most {ALARM_LABELS_MAX} entries (got {count})");
+        require(count <= ALARM_LABELS_MAX, "alarm.labels", too_many)?;
+        for name in self.labels.keys() {
+            let is_valid = (1..=LABEL_NAME_BYTES_MAX).contains(&name.len())
+                && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+                && !name.starts_with(|first: char| first.is_ascii_digit())
+                && !name.starts_with("__");
+            let rule = format!(
+                "a name must have at most {LABEL_NAME_BYTES_MAX} letters, digits and underscores, and must not begin \
+                 with a digit or two underscores (got {name:?})"
+            );
+            require(is_valid, "alarm.labels", rule)?;
+            let rule = format!(
+                "the name {name:?} is reserved, because every alarm has {}",
+                RESERVED_LABELS.join(", ")
+            );
+            require(!RESERVED_LABELS.contains(&name.as_str()), "alarm.labels", rule)?;
+        }
+        Ok(())
     }
 }
 
@@ -73,7 +183,7 @@ fn selects_only_alarms(filter: &str) -> bool {
 
 /// How a device's messages reach the queue of an output. Only the messages of one path keep their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum MessagePath {
+pub(crate) enum MessagePath {
     Direct,
     Stored,
     Lifecycle,
@@ -134,11 +244,19 @@ mod tests {
 
     #[test]
     fn a_rule_has_defaults_and_may_read_the_config() {
-        assert_eq!(read(&json!({})), Ok(AlarmRule { for_s: 0, severity: AlarmSeverity::Warning }));
+        assert_eq!(read(&json!({})), Ok(AlarmRule { has_keys: true, ..AlarmRule::default() }));
         let alarm =
             json!({ "raise": "json.t > config.max", "clear": "false", "for": "30d", "severity": "info" });
         let keys = json!({ "alarm": alarm, "when": "has(config.max)", "fields": { "max": "config.max" } });
-        assert_eq!(read(&keys), Ok(AlarmRule { for_s: 30 * 86_400, severity: AlarmSeverity::Info }));
+        assert_eq!(
+            read(&keys),
+            Ok(AlarmRule {
+                for_s: 30 * 86_400,
+                severity: AlarmSeverity::Info,
+                has_keys: true,
+                key_scheme: 0
+            })
+        );
         for topics in [
             json!(["$devices/+/events/#", "$registries/r/events", "plant/+/door", "devices/+/#"]),
             json!(["$devices/+/state/#", "devices/+/state", "$me/registry/state"]),
@@ -151,8 +269,17 @@ mod tests {
     #[test]
     fn each_invalid_setting_is_named() {
         let alarm = |key: &str, value: &str| json!({ "alarm": { "raise": "true", key: value } });
+        let labels = |labels: Json| json!({ "alarm": { "raise": "true", "labels": labels } });
         for (keys, expected) in [
-            (json!({ "each": "[1]" }), "each: cannot be combined"),
+            (json!({ "each": "[1]" }), "alarm.raise: must read `item`"),
+            (alarm("key", "item.probe"), "alarm.key: line 1"),
+            (alarm("time", "jsn.at"), "alarm.time: line 1"),
+            (labels(json!({ "a": "jsn" })), "alarm.labels.a: line 1"),
+            (labels(json!({ "1a": "1" })), "must not begin with a digit"),
+            (labels(json!({ "__a": "1" })), "must not begin with a digit"),
+            (labels(json!({ "a-b": "1" })), "letters, digits and underscores"),
+            (labels(json!({ "key": "1" })), "is reserved"),
+            (labels(('a'..='i').map(|name| (name.to_string(), "1")).collect()), "at most 8 entries (got 9)"),
             (json!({ "format": "json" }), "format: cannot be combined"),
             (json!({ "stream": "s" }), "stream: cannot be combined"),
             (json!({ "parallel": 1 }), "parallel: cannot be combined"),
@@ -177,6 +304,27 @@ mod tests {
         }
         let error = read_in(&SpaceId::Broker(BrokerId::new("b")), &json!({})).unwrap_err();
         assert_eq!(error, "alarm: is for registries");
+    }
+
+    #[test]
+    fn a_default_key_that_can_mix_topics_causes_a_warning() {
+        for (topics, alarm, expected) in [
+            (json!(["a/+"]), json!({ "raise": "json.hot" }), (true, None)),
+            (json!(["a/+"]), json!({ "raise": "levels[1] == 'open'" }), (false, Some(READS_TOPIC))),
+            (json!(["a/+"]), json!({ "raise": "levels[1] == 'open'", "key": "" }), (false, None)),
+            (json!(["$devices/+/events"]), json!({ "raise": "levels[1] == 'd'" }), (false, None)),
+            (json!(["a", "b"]), json!({ "raise": "json.hot" }), (false, Some(SEVERAL_FILTERS))),
+            (json!(["$lifecycle/+/+", "$lifecycle/#"]), json!({ "raise": "!json.online" }), (false, None)),
+        ] {
+            let (keys, space) =
+                (json!({ "topics": topics, "alarm": alarm }), SpaceId::Registry(RegistryId::new("r")));
+            let alarm = with_deep_stack(|| Definition::read(&keys, &space)).unwrap().alarm.unwrap();
+            assert_eq!(
+                (matches!(alarm.key, AlarmKeySource::Wildcards(_)), alarm.key_warning),
+                expected,
+                "{keys}"
+            );
+        }
     }
 
     #[test]

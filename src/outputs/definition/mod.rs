@@ -3,13 +3,15 @@
 //! Requests and the catalog use the same JSON, so there is one parser. [`split`] first extracts the secrets. [`keys`]
 //! declares the general settings, [`target`] those of each target, and [`oauth`] those for access tokens.
 //! [`secret_url`] hides a webhook's path and query. [`child`] has the settings for devices behind gateways, and
-//! [`local`] checks the targets that publish on this server. [`alarm`] has the settings of alarm rules.
+//! [`local`] checks the targets that publish on this server. [`alarm`] has the settings of alarm rules,
+//! and [`alarm_key`] makes their keys.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 //! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's, and [`kafka_key`] adds a default.
 //! [`queue_size`] has the default of `queue.bytes`.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
 pub(crate) mod alarm;
+pub(crate) mod alarm_key;
 pub(crate) mod built_in_receive;
 pub(crate) mod child;
 mod flaws;
@@ -34,7 +36,7 @@ use rookery_engine::domain::address::{DEVICES, LIFECYCLE, ME, MONITORING, REGIST
 use rookery_engine::domain::amount::{self, BYTE_UNITS};
 use rookery_engine::domain::json_value;
 use rookery_engine::domain::lifecycle::LifecycleKind;
-use rookery_engine::domain::output::{Intake, StatedLimits};
+use rookery_engine::domain::output::{Intake, Output, StatedLimits};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::{QueueLimits, WEEK_S};
 use rookery_engine::mqtt::topic::{intersect, validate_topic_filter};
@@ -148,9 +150,12 @@ impl Definition {
         )?;
         let stated_limits = StatedLimits::of(json);
         let bytes_max = queue_size::read(keys.queue.bytes.as_ref(), stated_limits.bytes)?;
-        let of_message = if alarm.is_some() { Vocabulary::Alarm } else { Vocabulary::Message };
+        let (of_message, of_item) = match alarm {
+            Some(_) => (Vocabulary::Alarm, Vocabulary::AlarmItem),
+            None => (Vocabulary::Message, Vocabulary::Item),
+        };
         let compile = |key: &str, source: &str, has_item| {
-            let vocabulary = if has_item { Vocabulary::Item } else { of_message };
+            let vocabulary = if has_item { of_item } else { of_message };
             Expression::compile(source, vocabulary).map_err(|error| InvalidKey::new(key, error))
         };
         let has_item = keys.each.is_some();
@@ -180,13 +185,18 @@ impl Definition {
         })
     }
 
-    /// Parses a definition that is stored in the catalog.
-    pub fn of_stored(definition: &str, space: &SpaceId) -> Result<Self, InvalidKey> {
-        Self::read(
-            &json_value::parse(definition.as_bytes())
-                .map_err(|error| InvalidKey::new("definition", error))?,
-            space,
-        )
+    /// Parses the definition of a stored output.
+    pub fn of_stored(output: &Output) -> Result<Self, InvalidKey> {
+        let json = json_value::parse(output.definition.as_bytes())
+            .map_err(|error| InvalidKey::new("definition", error))?;
+        let mut definition = Self::read(&json, &output.space)?;
+        if let Some((alarm, rule)) = definition.alarm.as_mut().zip(output.alarm) {
+            if !rule.has_keys {
+                alarm.remove_keys();
+            }
+            alarm.rule = rule;
+        }
+        Ok(definition)
     }
 
     /// All expressions, each with its key.
@@ -198,11 +208,11 @@ impl Definition {
             ("each", self.each.as_ref()),
             (key_setting, self.key.as_ref()),
             (payload_setting, self.payload.as_ref()),
-            ("alarm.raise", self.alarm.as_ref().map(|alarm| &alarm.raise)),
-            ("alarm.clear", self.alarm.as_ref().and_then(|alarm| alarm.clear.as_ref())),
         ];
         let single = single.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it?)));
-        single.chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
+        single
+            .chain(self.alarm.iter().flat_map(AlarmDefinition::expressions))
+            .chain(self.fields.iter().map(|(name, it)| (format!("fields.{name}"), it)))
     }
 
     /// Whether each record is a request of its own.

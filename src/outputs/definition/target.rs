@@ -197,6 +197,10 @@ pub(crate) struct AlarmKeys {
     #[serde(rename = "for")]
     pub pending_for: Option<String>,
     pub severity: Option<String>,
+    pub key: Option<String>,
+    pub time: Option<String>,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl TargetKeys {

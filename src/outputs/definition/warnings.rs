@@ -13,6 +13,9 @@ impl Definition {
     pub fn setting_warnings(&self, catalog: &Catalog, space: &SpaceId) -> Vec<InvalidKey> {
         let mut warnings = self.republish_warnings(catalog, space);
         warnings.extend(placeholder_in_prefix(&self.target));
+        warnings.extend(
+            self.alarm.as_ref().and_then(|it| it.key_warning).map(|it| InvalidKey::new("alarm.key", it)),
+        );
         if let TargetKeys::Mqtt(bridge) = &self.target {
             warnings.extend(bridge.missing_dollar_warnings(catalog, space));
         }

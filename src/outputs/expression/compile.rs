@@ -83,6 +83,8 @@ pub enum Vocabulary {
     Item,
     /// A message for an alarm rule, with the config of its device.
     Alarm,
+    /// One `item` of such a message.
+    AlarmItem,
     /// A device with its twin.
     Device,
 }
@@ -222,10 +224,12 @@ impl Compiler {
         let known = match self.vocabulary {
             Vocabulary::Device => DEVICE_VARIABLES,
             Vocabulary::Message | Vocabulary::Item => MESSAGE_VARIABLES,
-            Vocabulary::Alarm => &[MESSAGE_VARIABLES, &["config"][..]].concat()[..],
+            Vocabulary::Alarm | Vocabulary::AlarmItem => &[MESSAGE_VARIABLES, &["config"][..]].concat()[..],
         };
         match known.iter().copied().find(|known| *known == name) {
-            Some("item" | "index") if self.vocabulary != Vocabulary::Item => {
+            Some("item" | "index")
+                if !matches!(self.vocabulary, Vocabulary::Item | Vocabulary::AlarmItem) =>
+            {
                 Err(self
                     .error(node, format_args!("{name} needs `each`, and cannot be used in `each` itself")))
             }

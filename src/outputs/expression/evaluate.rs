@@ -64,6 +64,27 @@ impl<'a> Variables<'a> {
         value
     }
 
+    /// Whether an `&&` term that reads only these variables keeps the condition from being true.
+    pub(crate) fn is_ruled_out_by(&mut self, condition: &Expression, variables: &[&str]) -> bool {
+        let mut terms = condition.root.conjuncts().into_iter();
+        terms.any(|term| {
+            !term.reads(|name| !variables.contains(&name))
+                && matches!(
+                    self.term(term),
+                    Ok(Datum::Bool(false) | Datum::Null) | Err(NoValue::MissingKey(_))
+                )
+        })
+    }
+
+    /// Whether the condition has several `&&` terms, and one that reads any of these variables is true.
+    pub(crate) fn meets_a_term(&mut self, condition: &Expression, variables: &[&str]) -> bool {
+        matches!(condition.root, Term::And(_))
+            && condition.root.conjuncts().into_iter().any(|term| {
+                term.reads(|name| variables.contains(&name))
+                    && matches!(self.term(term), Ok(Datum::Bool(true)))
+            })
+    }
+
     fn term(&mut self, term: &Term) -> Evaluated {
         let budget = self.budget;
         budget.step(TERM_STEPS)?;

@@ -68,6 +68,11 @@ impl Expression {
 }
 
 impl Term {
+    /// Whether the term reads a variable that `test` accepts.
+    pub(super) fn reads(&self, test: impl Fn(&str) -> bool) -> bool {
+        self.find(&|term| term.variable().filter(|name| test(name))).is_some()
+    }
+
     /// The first result of `test` for this term or one inside it.
     fn find<'a, T>(&'a self, test: &impl Fn(&'a Self) -> Option<T>) -> Option<T> {
         test(self).or_else(|| self.operands().into_iter().find_map(|operand| operand.find(test)))

@@ -53,6 +53,16 @@ pub(super) enum Term {
     Map(Vec<(Term, LiteralItem)>),
 }
 
+impl Term {
+    /// The operands of the outermost `&&`s, or else the term itself.
+    pub(super) fn conjuncts(&self) -> Vec<&Self> {
+        match self {
+            Self::And(operands) => operands.iter().flat_map(Self::conjuncts).collect(),
+            other => vec![other],
+        }
+    }
+}
+
 /// A value in a list or map literal.
 #[derive(Debug)]
 pub(super) struct LiteralItem {

@@ -1,7 +1,7 @@
 //! Renders a message into the records that are sent to a target.
 //!
 //! Reading order: [`subject`] has the variables of a message, [`items`] splits it for `each`, and [`formats`] writes a
-//! record without `fields`. [`alarm`] makes the record of an alarm rule. Decoding and all expressions of one message
+//! record without `fields`. [`alarm`] makes the readings of an alarm rule. Decoding and all expressions of one message
 //! share one budget.
 
 mod alarm;
@@ -53,10 +53,10 @@ pub(crate) struct OutputRecord {
     pub key: Option<Bytes>,
     /// Bit `i` is set if field `i`, in the order of the names, is bytes. The body has such a field in Base64.
     pub binary_fields: u128,
-    /// Why a record for a local target has no body. With other targets, an error fails the whole message.
+    /// Why a record for a local target or an alarm rule has no body. Otherwise, an error fails the whole message.
     pub error: Option<String>,
     /// Set for the target `alarm`.
-    pub alarm: Option<AlarmReading>,
+    pub alarm: Option<Box<AlarmReading>>,
 }
 
 impl OutputRecord {
@@ -164,8 +164,19 @@ impl Renderer {
             points: MessagePoints::default(),
             made: Rendering::default(),
         };
-        evaluation.add_records()?;
-        Ok(evaluation.made)
+        match evaluation.add_records() {
+            // Such a message is evaluated only to tell whether the rule misses anything.
+            Err(_) if self.definition.alarm.is_some() && subject.is_of_backend() => Ok(Rendering::default()),
+            result => result.map(|()| evaluation.made),
+        }
+    }
+
+    /// Whether the terms of `when` that read only `device` and `config` allow the publisher of a message.
+    pub fn is_in_scope(&self, message: &QueuedMessage, catalog: &Catalog) -> bool {
+        let Some(when) = &self.definition.when else { return true };
+        let subject = RenderedMessage::new(message, catalog, &self.space, &self.definition.decoder);
+        let source = |name: &str| subject.variable(name);
+        !Variables::new(&source, &subject.budget).is_ruled_out_by(when, &["device", "config"])
     }
 }
 
@@ -190,7 +201,7 @@ impl Evaluation<'_> {
         }
         let id = self.subject.message.id();
         if let Some(alarm) = alarm {
-            return self.add_alarm_record(id, alarm);
+            return self.add_readings(id, alarm, when.as_ref().filter(is_per_item));
         }
         let Some(each) = each else { return self.add_record(id, None, None) };
         let items = items::items_of(&self.value("each", each)?, decoder.is_binary(), &self.subject.budget)

@@ -111,7 +111,8 @@ impl RenderedBatch {
 /// The body and the key count twice, because the target copies them into its request.
 fn weight(record: &OutputRecord) -> usize {
     let copied_bytes = record.body.len() + record.key.as_ref().map_or(0, |key| key.len());
-    2 * copied_bytes + RECORD_OVERHEAD_BYTES + record.error.as_ref().map_or(0, String::len)
+    let reading_bytes = record.alarm.as_ref().map_or(0, |reading| reading.bytes());
+    2 * copied_bytes + RECORD_OVERHEAD_BYTES + reading_bytes + record.error.as_ref().map_or(0, String::len)
 }
 
 fn render_message(state: &RunnerState, mut source: LaneMessage, catalog: &Catalog) -> MessageRecords {

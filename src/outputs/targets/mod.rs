@@ -66,7 +66,7 @@ pub(crate) fn open_with(
     let unreadable = |error: InvalidKey| {
         SendFailure::not_ready("node", format_args!("this release cannot run it: {error}"))
     };
-    let definition = Arc::new(Definition::of_stored(&output.definition, &output.space).map_err(unreadable)?);
+    let definition = Arc::new(Definition::of_stored(output).map_err(unreadable)?);
     let tls =
         definition.target.tls().map(|tls| TargetTls::new(tls, &secrets)).transpose().map_err(unreadable)?;
     let dialer = TargetDialer { tls, ..host.egress.dialer(output.is_trusted) };

@@ -178,11 +178,9 @@ impl FileOutputs {
                     &FleetPart::new(PartKind::Output, &output.name),
                     is_listed_kind,
                 ) {
-                    UnlistedFate::Remove => match catalog.active_alarms(output) {
-                        alarms if alarms > 0 && !self.may_discard(output) => {
-                            staying.push(
-                                self.not_removed(output, format!("the rule has active alarms ({alarms})")),
-                            );
+                    UnlistedFate::Remove => match alarms_of(catalog, output) {
+                        Some(alarms) if !self.may_discard(output) => {
+                            staying.push(self.not_removed(output, format!("the rule has {alarms}")));
                         }
                         _ => surplus.push(Arc::clone(output)),
                     },
@@ -265,10 +263,12 @@ impl FileOutputs {
 
     async fn delete(&self, output: &Output) -> Result<pb::ApplyResponse, ApiError> {
         let command = self.pruning(output, Command::ChangeOutput(OutputChange::Delete(output.id)), true);
+        let alarms = self.shared.machine.read(|catalog| alarms_of(catalog, output));
+        let details = alarms.into_iter().map(|alarms| format!("clears {alarms}")).collect();
         self.make(&command, output, "rookery.audit.OutputService.Delete").await?;
         Ok(self.about(
             output,
-            pb::ApplyResponse { change: Change::Delete.into(), ..pb::ApplyResponse::default() },
+            pb::ApplyResponse { change: Change::Delete.into(), details, ..pb::ApplyResponse::default() },
         ))
     }
 
@@ -296,6 +296,16 @@ impl FileOutputs {
         let owner = self.shared.machine.read(|catalog| catalog.name_of(&output.space.owner()).to_owned());
         format!("{}/{}", if owner.is_empty() { output.space.as_str() } else { &owner }, output.name)
     }
+}
+
+/// The alarms that deleting an output would clear, in words.
+fn alarms_of(catalog: &Catalog, output: &Output) -> Option<String> {
+    let counts = catalog.alarm_counts(output);
+    let parts =
+        [("active", counts.active()), ("muted", counts.muted)].into_iter().filter(|(_, count)| *count > 0);
+    parts
+        .map(|(state, count)| format!("{state} alarms ({count})"))
+        .reduce(|all, part| format!("{all} and {part}"))
 }
 
 /// The response has one text for each setting.

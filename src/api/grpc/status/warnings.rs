@@ -9,6 +9,7 @@ use tonic::Status;
 
 use crate::api::grpc::call::{Backend, run_blocking};
 use crate::api::operators::{ClusterAnswers, ask_all};
+use crate::api::output_reports::refresh_alarm_problems;
 use crate::api::queue_reports::QueueReports;
 use crate::api::usage::ask_nodes;
 use crate::api::warnings::backlogs::BlockedSpaces;
@@ -37,8 +38,9 @@ pub async fn list(
     });
     let catalog = backend.catalog.view();
     let queues = QueueReports::troubled(&backend.queues, &catalog, QUEUES_MAX);
-    let (ClusterAnswers { responses, silent_nodes }, reports, queues) =
-        tokio::join!(nodes, ask_nodes(&*backend.operators), queues);
+    let problems = refresh_alarm_problems(&backend.outputs, &*backend.operators);
+    let (ClusterAnswers { responses, silent_nodes }, reports, queues, ()) =
+        tokio::join!(nodes, ask_nodes(&*backend.operators), queues, problems);
     let blocked = BlockedSpaces::find(&backend.queues, &catalog, &reports.responses).await;
     let unchecked_for = backend.catalog.silence_unchecked_for();
     let outputs = Arc::clone(&backend.outputs);
@@ -48,7 +50,6 @@ pub async fn list(
         certificates::add_expiring(&mut warnings, &catalog);
         certificates::add_authorities(&mut warnings, &catalog);
         clients::add_mailboxes(&mut warnings, &catalog);
-        alarms::add_rule_problems(&mut warnings, &catalog, &outputs);
         rollouts::add_halted(&mut warnings, &catalog);
         silence::add_silent(&mut warnings, &catalog);
         silence::add_unchecked(&mut warnings, unchecked_for);
@@ -56,6 +57,7 @@ pub async fn list(
             clients::add_queue(&mut warnings, *owner, report);
         }
         let mut notices = WarningSet::new(&catalog, &query);
+        alarms::add_rule_problems(&mut warnings, &mut notices, &catalog, &outputs);
         certificates::add_undecided_authorities(&mut notices, &catalog);
         certificates::add_lenient_authorities(&mut notices, &catalog);
         anonymous::add_differences(&mut notices, &responses);

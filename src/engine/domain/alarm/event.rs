@@ -1,8 +1,9 @@
-//! The details of the lifecycle event `alarm`. They name no person, because owners' apps can receive them.
+//! What watches, and the subscribers of the lifecycle event `alarm`, learn about a change of an alarm.
 
 use smol_str::SmolStr;
 
-use super::{Alarm, AlarmFields, AlarmSeverity};
+use super::{Alarm, AlarmFields, AlarmId, AlarmKey, AlarmLabels, AlarmSeverity};
+use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// Why an active alarm has ended.
@@ -13,11 +14,21 @@ pub enum AlarmClearReason {
     DeviceDisabled,
     DeviceDeleted,
     RuleDeleted,
+    Muted,
+    /// The device has left the rule's scope.
+    Excluded,
 }
 
 impl AlarmClearReason {
-    const ALL: [Self; 5] =
-        [Self::Condition, Self::Manual, Self::DeviceDisabled, Self::DeviceDeleted, Self::RuleDeleted];
+    const ALL: [Self; 7] = [
+        Self::Condition,
+        Self::Manual,
+        Self::DeviceDisabled,
+        Self::DeviceDeleted,
+        Self::RuleDeleted,
+        Self::Muted,
+        Self::Excluded,
+    ];
 
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -26,6 +37,8 @@ impl AlarmClearReason {
             Self::DeviceDisabled => "device-disabled",
             Self::DeviceDeleted => "device-deleted",
             Self::RuleDeleted => "rule-deleted",
+            Self::Muted => "muted",
+            Self::Excluded => "excluded",
         }
     }
 
@@ -59,26 +72,62 @@ impl AlarmEventKind {
     }
 }
 
+/// One event of an alarm, for a watch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlarmNotice {
+    pub registry: RegistryId,
+    pub device: DeviceId,
+    pub device_name: SmolStr,
+    /// The name of the rule.
+    pub name: SmolStr,
+    pub key: AlarmKey,
+    pub kind: AlarmEventKind,
+    /// Always active: the alarm after the change or, if it is cleared, before.
+    pub alarm: Alarm,
+}
+
+impl AlarmNotice {
+    pub fn id(&self) -> AlarmId {
+        AlarmId::of(&self.name, &self.device, &self.key, &self.alarm)
+    }
+
+    pub fn severity(&self) -> AlarmSeverity {
+        self.alarm.activation.as_ref().map(|it| it.severity).unwrap_or_default()
+    }
+}
+
+/// The details of the lifecycle event. They name no person, because owners' apps can receive them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmDetails {
     /// The name of the rule.
     pub name: SmolStr,
+    pub key: AlarmKey,
     pub kind: AlarmEventKind,
     pub severity: AlarmSeverity,
     pub raised_at: Timestamp,
     pub fields: AlarmFields,
+    pub labels: AlarmLabels,
 }
 
 impl AlarmDetails {
-    /// `None` for a pending alarm, which has no events.
-    pub fn of(name: &SmolStr, alarm: &Alarm, kind: AlarmEventKind) -> Option<Self> {
-        let activation = alarm.activation.as_ref()?;
-        Some(Self {
-            name: name.clone(),
-            kind,
-            severity: activation.severity,
-            raised_at: activation.raised_at,
-            fields: alarm.fields.clone(),
-        })
+    pub fn of(notice: &AlarmNotice) -> Self {
+        Self {
+            name: notice.name.clone(),
+            key: notice.key.clone(),
+            kind: notice.kind,
+            severity: notice.severity(),
+            raised_at: notice.alarm.raised_time().unwrap_or_default(),
+            fields: notice.alarm.fields.clone(),
+            labels: notice.alarm.labels.clone(),
+        }
+    }
+
+    pub fn id(&self, device: &DeviceId) -> AlarmId {
+        AlarmId::of_active(&self.name, device, &self.key, self.raised_at)
+    }
+
+    /// The memory of the texts.
+    pub fn text_bytes(&self) -> usize {
+        self.name.len() + self.key.as_str().len() + self.fields.json().len() + self.labels.bytes() as usize
     }
 }

@@ -1,23 +1,34 @@
-//! Alarms: what the messages of one device, and the passing of time, do to its alarm under one rule.
+//! Alarms: what the readings of one device, and the passing of time, do to its alarms under one rule.
 //!
-//! [`AlarmRule::advance`] is the whole state machine. The catalog applies it, an output uses it to find the messages
-//! that change anything, and a preview runs it on a sequence. [`event`] has what subscribers learn.
+//! Reading order: this file has the alarm, [`identity`] its key, labels and ID, and [`observation`] what a rule learns.
+//! [`rule`] is the state machine of one key, and [`device_alarms`] applies it to the keys of a device. The catalog runs
+//! it, an output uses it to find the readings that change anything, and a preview runs it on a sequence. [`event`] has
+//! what subscribers learn.
 
+mod device_alarms;
 pub mod event;
+mod identity;
+mod observation;
+mod rule;
 
 use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use super::running_time::RunningTime;
+pub use self::device_alarms::{ALARM_KEYS_MAX, AlarmEffect, AlarmSeries, DeviceAlarms, TooManyAlarmKeys};
+pub use self::identity::{ALARM_LABELS_MAX, AlarmId, AlarmKey, AlarmLabels, RESERVED_LABELS};
+pub use self::observation::{AlarmObservation, AlarmSource, AlarmVerdict};
+pub use self::rule::{AlarmContext, AlarmRule, AlarmStep, AlarmStepKind};
 use super::timestamp::Timestamp;
 
-/// The most devices that one command acknowledges or clears.
+/// The most devices or IDs that one command of a person has.
 pub const ALARM_DEVICES_MAX: usize = 250;
+/// The longest mute.
+pub const MUTE_S_MAX: u32 = 30 * 86_400;
 /// Larger fields are replaced by an empty object.
 pub const ALARM_FIELDS_BYTES_MAX: usize = 1024;
-/// What an alarm counts as stored bytes, without its fields.
-const ALARM_BYTES: u64 = 300;
+/// What an alarm counts as stored bytes, without its key, labels and fields.
+pub const ALARM_BYTES: u64 = 450;
 /// A time that is further ahead was taken before the clock stepped back. Less may be the skew between nodes.
 const FUTURE_S: u64 = 60;
 /// The start of a pending alarm after a restore. Like any start in the future, it is reset to the present.
@@ -57,6 +68,8 @@ pub enum AlarmState {
     Pending,
     Raised,
     Acknowledged,
+    /// The alarm would be active, but has no events.
+    Muted,
 }
 
 impl AlarmState {
@@ -65,7 +78,19 @@ impl AlarmState {
             Self::Pending => "pending",
             Self::Raised => "raised",
             Self::Acknowledged => "acknowledged",
+            Self::Muted => "muted",
         }
+    }
+
+    /// The inverse of [`Self::as_str`].
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Pending, Self::Raised, Self::Acknowledged, Self::Muted]
+            .into_iter()
+            .find(|it| it.as_str() == text)
+    }
+
+    pub const fn is_active(self) -> bool {
+        matches!(self, Self::Raised | Self::Acknowledged)
     }
 }
 
@@ -97,22 +122,37 @@ pub struct AlarmAcknowledgement {
     pub by: SmolStr,
 }
 
+/// Keeps a device's alarms from having events, under one rule or all.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlarmMute {
+    pub end: Timestamp,
+    /// The person, or the name of the token.
+    pub muted_by: SmolStr,
+    pub comment: SmolStr,
+}
+
 /// What an alarm gains when it is raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmActivation {
-    /// The start plus the rule's `for`.
+    /// The start plus the rule's `for`, or the end of a mute.
     pub raised_at: Timestamp,
     pub severity: AlarmSeverity,
     pub acknowledgement: Option<Arc<AlarmAcknowledgement>>,
+    /// Set while the alarm is muted. It is raised once this time has passed.
+    pub muted_until: Option<Timestamp>,
 }
 
-/// The alarm of one device under one rule.
+/// The alarm of one device and key under one rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
-    /// The time of the starting message.
+    /// The time of the starting reading or review.
     pub start: Timestamp,
-    /// From the starting message.
+    /// When the starting message arrived, unless that is `start`. It is later for a reading with its own time, and
+    /// earlier for a review.
+    pub arrival: Option<Timestamp>,
+    /// From the starting reading.
     pub fields: AlarmFields,
+    pub labels: AlarmLabels,
     /// `None` while the alarm is pending.
     pub activation: Option<AlarmActivation>,
 }
@@ -121,6 +161,7 @@ impl Alarm {
     pub fn state(&self) -> AlarmState {
         match &self.activation {
             None => AlarmState::Pending,
+            Some(AlarmActivation { muted_until: Some(_), .. }) => AlarmState::Muted,
             Some(AlarmActivation { acknowledgement: None, .. }) => AlarmState::Raised,
             Some(_) => AlarmState::Acknowledged,
         }
@@ -143,9 +184,13 @@ impl Alarm {
         self.fields.json()
     }
 
-    /// What the alarm counts as stored bytes.
-    pub fn counted_bytes(&self) -> u64 {
-        ALARM_BYTES + self.fields.bytes()
+    pub fn muted_until(&self) -> Option<Timestamp> {
+        self.activation.as_ref()?.muted_until
+    }
+
+    /// The timer of a pending alarm counts from the arrival, so that it does not overtake the rest of an upload.
+    pub fn timer_start(&self) -> Timestamp {
+        self.arrival.map_or(self.start, |arrival| arrival.max(self.start))
     }
 
     /// Makes the timer of a pending alarm start again, because a backup does not say how long the cluster was down.
@@ -153,132 +198,6 @@ impl Alarm {
         if self.activation.is_none() {
             self.start = RESTORED_START;
         }
-    }
-}
-
-/// What a rule's conditions say about one message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AlarmVerdict {
-    /// Starts an alarm, unless there is one.
-    Raise,
-    /// Ends a pending alarm, and keeps an active one. This is the band between the two conditions.
-    End,
-    /// Ends a pending alarm, and clears an active one.
-    Clear,
-    /// Only time has passed.
-    Keep,
-}
-
-impl AlarmVerdict {
-    /// `raise` is `None` if it has read a missing key, and `clear` if the rule has no such condition.
-    pub fn of(raise: Option<bool>, clear: Option<bool>) -> Self {
-        match (raise, clear) {
-            (Some(true), _) => Self::Raise,
-            (_, Some(true)) | (Some(false), None) => Self::Clear,
-            (Some(false), Some(false)) => Self::End,
-            (None, _) => Self::Keep,
-        }
-    }
-}
-
-/// A message of a device as a rule sees it, or a look at the clock.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AlarmObservation {
-    /// The time of the message.
-    pub at: Timestamp,
-    pub verdict: AlarmVerdict,
-    pub fields: AlarmFields,
-}
-
-impl AlarmObservation {
-    /// The device has sent nothing more until `at`.
-    pub fn of_timer(at: Timestamp) -> Self {
-        Self { at, verdict: AlarmVerdict::Keep, fields: AlarmFields::default() }
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AlarmStepKind {
-    /// An alarm became pending.
-    Started,
-    /// The start of a pending alarm was in the future, and was reset.
-    Restarted,
-    /// A pending alarm is gone.
-    Ended,
-    Raised,
-    Cleared,
-}
-
-/// One change of an alarm.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AlarmStep {
-    pub kind: AlarmStepKind,
-    /// When the change would have happened without any delay.
-    pub at: Timestamp,
-    /// The alarm after the change or, if it is gone, before.
-    pub alarm: Alarm,
-}
-
-/// The settings of an alarm rule that the catalog needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct AlarmRule {
-    /// For how many seconds of running time an alarm is pending.
-    pub for_s: u32,
-    pub severity: AlarmSeverity,
-}
-
-impl AlarmRule {
-    /// When a pending alarm with this start is raised.
-    pub fn deadline(self, start: Timestamp, running_time: &RunningTime) -> Timestamp {
-        running_time.deadline(start, self.for_s).max(start)
-    }
-
-    /// Applies an observation to a device's alarm, and returns the changes in order.
-    ///
-    /// An overdue alarm is raised before the verdict counts. The steps therefore do not depend on whether a timer has
-    /// run between two messages, which makes a backlog give the same events as live traffic.
-    pub fn advance(
-        self,
-        alarm: &mut Option<Alarm>,
-        seen: &AlarmObservation,
-        now: Timestamp,
-        running_time: &RunningTime,
-    ) -> Vec<AlarmStep> {
-        let at = if seen.at > latest_present(now) { now } else { seen.at };
-        let mut steps = Vec::new();
-        if let Some(pending) = alarm.as_mut().filter(|it| it.activation.is_none()) {
-            if pending.start > latest_present(now) {
-                pending.start = now;
-                steps.push(AlarmStep { kind: AlarmStepKind::Restarted, at: now, alarm: pending.clone() });
-            }
-            let deadline = self.deadline(pending.start, running_time);
-            steps.extend((deadline <= at).then(|| self.raise(pending, deadline)));
-        }
-        match (alarm.as_ref().map(Alarm::raised_time), seen.verdict) {
-            (None, AlarmVerdict::Raise) => {
-                let new = alarm.insert(Alarm { start: at, fields: seen.fields.clone(), activation: None });
-                steps.push(match self.for_s {
-                    0 => self.raise(new, at),
-                    _ => AlarmStep { kind: AlarmStepKind::Started, at, alarm: new.clone() },
-                });
-            }
-            (Some(None), AlarmVerdict::End | AlarmVerdict::Clear) => {
-                steps.extend(alarm.take().map(|alarm| AlarmStep { kind: AlarmStepKind::Ended, at, alarm }));
-            }
-            (Some(Some(raised_at)), AlarmVerdict::Clear) => {
-                // A message that was stored late can be older than the deadline that it has missed.
-                let at = at.max(raised_at);
-                steps.extend(alarm.take().map(|alarm| AlarmStep { kind: AlarmStepKind::Cleared, at, alarm }));
-            }
-            _ => {}
-        }
-        steps
-    }
-
-    fn raise(self, alarm: &mut Alarm, at: Timestamp) -> AlarmStep {
-        alarm.activation =
-            Some(AlarmActivation { raised_at: at, severity: self.severity, acknowledgement: None });
-        AlarmStep { kind: AlarmStepKind::Raised, at, alarm: alarm.clone() }
     }
 }
 

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use super::alarms::alarm_change::ChangedAlarm;
 use super::command::LogPosition;
 use super::entity::Owner;
 use super::resources::operation::Operation;
 use super::resources::put_result::PutResult;
 use super::session_state::will_table::{PendingWill, WillFate};
 use crate::domain::address::CanonicalTopic;
+use crate::domain::alarm::event::AlarmNotice;
 use crate::domain::credential::CredentialReference;
 use crate::domain::device_command::{Handover, MailboxCommand};
 use crate::domain::id::{BrokerId, DeviceId, RegistryId};
@@ -61,8 +63,8 @@ pub enum Outcome {
     },
     /// This many stored configs were published again.
     Resent(u64),
-    /// This many alarms were acknowledged or cleared.
-    AlarmsChanged(u64),
+    /// These alarms were acknowledged or cleared, or these mutes were set or ended.
+    AlarmsChanged(Vec<ChangedAlarm>),
     /// The last part of a large command has arrived. The caller must decode and apply these chunks.
     Parts(Vec<Bytes>),
     /// The command succeeded, and has no result.
@@ -166,6 +168,8 @@ pub enum Event {
         /// Whether the event was not queued because the spool is full.
         misses_queues: bool,
     },
+    /// An alarm was raised, acknowledged or cleared, in any registry. From format 12 on.
+    Alarm(Arc<AlarmNotice>),
     /// A device command was assigned to a connection, which may be on any node.
     CommandSent(Arc<Handover>),
     /// The status of a command is final.

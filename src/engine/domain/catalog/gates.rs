@@ -172,6 +172,13 @@ impl Gate {
     /// A deleted password also leaves a tombstone for its hash.
     /// Before: only for its name, which a later password could use and lose by a prune.
     pub const HASH_TOMBSTONES: Self = Self::since(12);
+    /// Changes of rules and devices request reviews. A person also clears pending alarms, and that leaves a record.
+    /// An alarm counts 450 bytes, and a message from the start of a pause shortens that pause for `for`.
+    /// Before: rules saw only new messages, only active alarms were cleared, and an alarm counted 300 bytes.
+    pub const ALARM_KEYS: Self = Self::since(12);
+    /// The events `created` and `updated` of a put have the command's time.
+    /// Before: they had that of the partition's turn, which could precede the device.
+    pub const PUT_EVENT_TIMES: Self = Self::since(12);
     /// No certificate is restorable after the operation that removes it.
     /// Before: it was, if that operation displaced an earlier prune of it from the history.
     pub const REMOVAL_ENDS_RESTORABLE: Self = Self::since(12);

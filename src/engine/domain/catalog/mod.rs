@@ -57,9 +57,14 @@ mod silence;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use alarms::alarm_change::{AlarmAction, AlarmBatch, AlarmChange, AlarmMark, ManualAlarmChange};
+pub use alarms::alarm_change::{
+    AlarmAction, AlarmBatch, AlarmChange, AlarmMark, AlarmMuteChange, ChangedAlarm, ManualAlarmChange,
+};
 pub use alarms::alarm_query::{AlarmFilter, AlarmPage, ListedAlarm};
-pub use alarms::alarm_table::{AlarmItem, AlarmRuleHead, RuleAlarms};
+pub use alarms::alarm_table::AlarmItem;
+pub use alarms::mutes::{AlarmMutePage, ListedMute, MuteScope};
+pub use alarms::reviews::DueReview;
+pub use alarms::rule_alarms::{AlarmCounts, AlarmRuleHead, RuleAlarms};
 pub use clients::admission;
 pub use clients::messages::Selection;
 pub use clients::monitoring_reader::{DueDevice, MonitoringReader};

@@ -1,14 +1,20 @@
-//! Finds the messages and timers that change alarms, by running the catalog's own function on a view.
+//! Finds the readings, timers and reviews that change alarms, by running the catalog's own function on a view.
 
 use std::collections::{BTreeMap, HashMap};
 
-use rookery_engine::domain::alarm::{Alarm, AlarmFields, AlarmObservation, AlarmStepKind};
-use rookery_engine::domain::catalog::{AlarmBatch, AlarmMark, Catalog, RuleAlarms};
+use rookery_engine::domain::alarm::{
+    ALARM_BYTES, AlarmEffect, AlarmFields, AlarmKey, AlarmObservation, AlarmSource, AlarmStepKind,
+    AlarmVerdict, DeviceAlarms,
+};
+use rookery_engine::domain::catalog::{AlarmBatch, AlarmMark, Catalog, Gate, RuleAlarms};
 use rookery_engine::domain::id::DeviceId;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::copies::each_partition;
 use rookery_engine::domain::timestamp::Timestamp;
+use rookery_engine::store::AlarmRoom;
 
+use super::device_review::DeviceReview;
+use crate::alarm_findings::AlarmRefusal;
 use crate::targets::contract::BatchEntry;
 
 /// The most observations in one command, which holds the catalog's lock on every node.
@@ -18,6 +24,14 @@ const EVENT_BYTES: u64 = 300;
 
 /// The marks of the partitions whose last command is this node's. They also pass the messages that changed nothing.
 pub(super) type OwnMarks = BTreeMap<u16, AlarmMark>;
+
+/// A device after the observations of a draft.
+#[derive(Default)]
+struct DraftedDevice {
+    alarms: DeviceAlarms,
+    /// The positions of the observations since its last step, each of which has only noted a key's newest time.
+    without_steps: Vec<(AlarmKey, usize)>,
+}
 
 /// The next command of a rule.
 pub(super) struct AlarmDraft<'a> {
@@ -32,24 +46,43 @@ pub(super) struct AlarmDraft<'a> {
     /// The partitions of all messages, and those of `observations`.
     read: u64,
     changed: u64,
-    /// The alarms after `observations`.
-    alarms: HashMap<DeviceId, Option<Alarm>>,
+    devices: HashMap<DeviceId, DraftedDevice>,
     observations: Vec<(DeviceId, AlarmObservation)>,
-    event_bytes: u64,
+    reviewed: Option<(u16, u64)>,
+    refused_partitions: u64,
+    room: AlarmRoom,
+    cost: AlarmCost,
+}
+
+/// What a draft takes, and what it had to leave out.
+#[derive(Default)]
+pub(super) struct AlarmCost {
+    /// An estimate for the events.
+    pub event_bytes: u64,
+    /// An estimate for the new alarms.
+    pub growth_bytes: u64,
+    /// Whether the draft must wait, because a new alarm finds no memory.
+    pub lacks_memory: bool,
+    pub refusal: Option<AlarmRefusal>,
 }
 
 /// What to do about a draft.
 pub(super) struct AlarmPlan {
     /// `None` if nothing has to be written.
     pub batch: Option<AlarmBatch>,
-    /// An estimate for the events of `batch`.
-    pub event_bytes: u64,
+    pub cost: AlarmCost,
     /// This node's marks once `batch` is stored.
     pub marks: OwnMarks,
 }
 
 impl<'a> AlarmDraft<'a> {
-    pub fn new(catalog: &'a Catalog, output: &'a Output, own: &OwnMarks, now: Timestamp) -> Self {
+    pub fn new(
+        catalog: &'a Catalog,
+        output: &'a Output,
+        own: &OwnMarks,
+        now: Timestamp,
+        room: AlarmRoom,
+    ) -> Self {
         let stored = catalog.alarms_of_rule(output);
         let mut foreign = 0;
         let mark_of = |partition: u16| {
@@ -59,7 +92,7 @@ impl<'a> AlarmDraft<'a> {
             own.copied().unwrap_or(stored)
         };
         let marks = (0..catalog.partition_count()).map(mark_of).collect();
-        let (read, changed, alarms, observations, event_bytes) = Default::default();
+        let (read, changed, devices, observations, reviewed, refused_partitions, cost) = Default::default();
         Self {
             catalog,
             output,
@@ -69,9 +102,12 @@ impl<'a> AlarmDraft<'a> {
             foreign,
             read,
             changed,
-            alarms,
+            devices,
             observations,
-            event_bytes,
+            reviewed,
+            refused_partitions,
+            room,
+            cost,
         }
     }
 
@@ -79,7 +115,7 @@ impl<'a> AlarmDraft<'a> {
         self.observations.len() >= OBSERVATIONS_MAX
     }
 
-    /// Returns whether the message changes an alarm. A message that is read again after a failover does not.
+    /// Returns whether the reading changes an alarm. A reading that is read again after a failover does not.
     pub fn add_message(&mut self, entry: &BatchEntry<'_>) -> bool {
         let BatchEntry { partition, message, record } = *entry;
         let (Some(envelope), Some(reading)) = (&message.envelope, &record.alarm) else { return false };
@@ -88,24 +124,43 @@ impl<'a> AlarmDraft<'a> {
             return false;
         };
         self.read |= 1 << partition;
-        if mark.covers(envelope.place.number, message.at, self.now) {
+        let position = (envelope.place.number, reading.item);
+        if mark.covers(position, message.at, self.now) {
             return false;
         }
-        mark.pass(envelope.place.number, message.at, self.now);
-        let seen =
-            AlarmObservation { at: message.at, verdict: reading.verdict, fields: AlarmFields::default() };
-        self.observe(partition, device, seen, &record.body)
+        mark.pass(position, message.at, self.now);
+        self.observe(partition, device, reading.observation(message.at, b""), &record.body)
     }
 
-    /// Adds the next pending alarms of a partition that were due by `until`. Returns whether there were any.
+    /// Adds the next pending or muted alarms of a partition that were due by `until`. Returns whether there were any.
     pub fn add_timers(&mut self, partition: u16, until: Timestamp) -> bool {
-        for device in self.catalog.due_alarms(self.output, partition, (until, self.now), OBSERVATIONS_MAX) {
-            self.observe(partition, &device, AlarmObservation::of_timer(until), b"");
+        for (device, key) in
+            self.catalog.due_alarms(self.output, partition, (until, self.now), OBSERVATIONS_MAX)
+        {
+            self.observe(partition, &device, AlarmObservation::of_timer(key, until), b"");
         }
         !self.observations.is_empty()
     }
 
-    /// `fields` are copied only for the few observations that change something.
+    /// Adds the results of a review that still hold.
+    pub fn add_review(&mut self, partition: u16, review: &DeviceReview) {
+        for seen in review.still_valid(self.catalog) {
+            self.observe(
+                partition,
+                &review.device.id,
+                AlarmObservation { at: self.now, ..seen.clone() },
+                b"",
+            );
+        }
+    }
+
+    /// Ends the requests for a review of the partition, up to this one.
+    pub fn finish_review(&mut self, partition: u16, last_request: u64) {
+        self.changed |= 1 << partition;
+        self.reviewed = Some((partition, last_request));
+    }
+
+    /// Returns whether an alarm changes. `fields` are copied only for the few observations that change something.
     fn observe(
         &mut self,
         partition: u16,
@@ -113,29 +168,78 @@ impl<'a> AlarmDraft<'a> {
         mut seen: AlarmObservation,
         fields: &[u8],
     ) -> bool {
-        let mut alarm = match self.alarms.get(device) {
-            Some(drafted) => drafted.clone(),
-            None => self.stored.and_then(|alarms| alarms.get(device)).cloned(),
-        };
-        let rule = self.output.alarm.unwrap_or_default();
-        let steps = rule.advance(&mut alarm, &seen, self.now, self.catalog.running_time());
-        if steps.is_empty() {
+        let before = self.devices.get(device).map(|it| &it.alarms).or_else(|| self.stored?.get(device));
+        if before.is_none() && seen.verdict != AlarmVerdict::Raise {
             return false;
         }
-        seen.fields = AlarmFields::new(str::from_utf8(fields).unwrap_or_default());
+        let before = before.cloned().unwrap_or_default();
+        let context = self.catalog.alarm_context(self.output, device, self.now);
+        let Ok(effect) = before.observe(self.output.alarm.unwrap_or_default(), &seen, &context) else {
+            self.cost.refusal = Some(AlarmRefusal::Keys);
+            return false;
+        };
+        let Some(AlarmEffect { alarms, steps }) = effect else { return false };
+        if !fields.is_empty() {
+            seen.fields = AlarmFields::new(str::from_utf8(fields).unwrap_or_default());
+        }
+        let is_new = before.alarm(&seen.key).is_none() && alarms.alarm(&seen.key).is_some();
+        if is_new && !self.admit(partition, &seen, &before) {
+            return false;
+        }
         let events =
             steps.iter().filter(|it| matches!(it.kind, AlarmStepKind::Raised | AlarmStepKind::Cleared));
-        let event_bytes = events.map(|it| EVENT_BYTES + it.alarm.fields.bytes().max(seen.fields.bytes()));
-        self.event_bytes += event_bytes.sum::<u64>();
+        let event_bytes = events.map(|it| {
+            EVENT_BYTES + it.alarm.labels.bytes() + it.alarm.fields.bytes().max(seen.fields.bytes())
+        });
+        self.cost.event_bytes += event_bytes.sum::<u64>();
         self.changed |= 1 << partition;
-        self.alarms.insert(device.clone(), alarm);
+        let drafted = self.devices.entry(device.clone()).or_default();
+        drafted.alarms = alarms;
+        if !steps.is_empty() {
+            drafted.without_steps.clear();
+        } else if let Some((_, earlier)) = drafted.without_steps.iter().find(|(key, _)| *key == seen.key) {
+            // Of a batch of readings that leave an alarm as it is, the catalog needs only the last.
+            self.observations[*earlier].1 = seen;
+            return false;
+        } else {
+            drafted.without_steps.push((seen.key.clone(), self.observations.len()));
+        }
         self.observations.push((device.clone(), seen));
+        !steps.is_empty()
+    }
+
+    /// Whether there is room for a new alarm of a device that has the alarms `before`.
+    fn admit(&mut self, partition: u16, seen: &AlarmObservation, before: &DeviceAlarms) -> bool {
+        let bytes = ALARM_BYTES + seen.labels.bytes() + seen.key.as_str().len() as u64;
+        match (self.room, seen.source) {
+            (AlarmRoom::Free, _) => {}
+            (AlarmRoom::Exhausted, AlarmSource::Queue) => {
+                let can_review =
+                    self.catalog.has(Gate::ALARM_KEYS) && self.output.intake.has_reviewable_topics();
+                self.refused_partitions |= u64::from(can_review) << partition;
+                self.cost.refusal = Some(AlarmRefusal::Memory);
+                return false;
+            }
+            _ => {
+                self.cost.lacks_memory = true;
+                return false;
+            }
+        }
+        let is_further_key = before.get(&seen.key).is_none() && before.alarms().next().is_some();
+        if is_further_key
+            && !self.catalog.has_room_for_alarms(&self.output.space, self.cost.growth_bytes + bytes)
+        {
+            self.cost.refusal = Some(AlarmRefusal::StoredBytes);
+            return false;
+        }
+        self.cost.growth_bytes += bytes + seen.fields.bytes();
         true
     }
 
     /// Messages of a foreign partition need a command even if they change nothing. Otherwise a late command of the
     /// previous leader could start an alarm that they have ended. That command claims all of the `led` partitions.
     pub fn into_plan(mut self, led: u64) -> AlarmPlan {
+        self.changed |= self.refused_partitions;
         let is_needed = self.changed != 0 || self.read & self.foreign != 0;
         let written = if is_needed { self.changed | (self.foreign & (self.read | led)) } else { 0 };
         let mut marks = Vec::new();
@@ -146,7 +250,7 @@ impl<'a> AlarmDraft<'a> {
             }
         }
         let owned = written | !self.foreign;
-        let Self { output, now: at, observations, event_bytes, .. } = self;
+        let Self { output, now: at, observations, reviewed, refused_partitions, cost, .. } = self;
         AlarmPlan {
             batch: is_needed.then_some(AlarmBatch {
                 output: output.id,
@@ -154,8 +258,10 @@ impl<'a> AlarmDraft<'a> {
                 at,
                 marks,
                 observations,
+                reviewed,
+                refused_partitions,
             }),
-            event_bytes,
+            cost,
             marks: (0_u16..).zip(self.marks).filter(|(partition, _)| owned >> partition & 1 == 1).collect(),
         }
     }

@@ -1,12 +1,16 @@
 //! Turns the verdicts about messages into alarms in the catalog.
 //!
 //! Reading order: a [`draft`] finds the messages that change an alarm, and the [`writer`] stores them, as fast as the
-//! [`crate::alarm_window`] allows. [`timers`] raises pending alarms without a message.
+//! [`crate::alarm_window`] allows. [`rounds`] act without a message: [`timers`] raise pending alarms and end mutes,
+//! and a [`review`] evaluates what the catalog knows, with one [`device_review`] for each device.
 //!
 //! Invariant: a message is acknowledged only after its effect is in the catalog, and after every earlier command for
 //! its partition has either been applied or can no longer be.
 
+mod device_review;
 mod draft;
+mod review;
+mod rounds;
 mod timers;
 mod writer;
 
@@ -24,13 +28,14 @@ use super::contract::{BatchEntry, OutputTarget, SendFuture, SendReceipts};
 use crate::definition::Definition;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
+use crate::record::Renderer;
 
 const CATCH_UP_RETRY: Duration = Duration::from_millis(250);
 
 pub(super) struct AlarmTarget {
     writer: AlarmWriter,
-    definition: Arc<Definition>,
-    health: Arc<OutputHealth>,
+    /// For reviews.
+    renderer: Arc<Renderer>,
 }
 
 impl AlarmTarget {
@@ -40,11 +45,12 @@ impl AlarmTarget {
         definition: &Arc<Definition>,
         health: &Arc<OutputHealth>,
     ) -> Self {
-        let writer = AlarmWriter::new(Arc::clone(host), Arc::clone(output));
-        Self { writer, definition: Arc::clone(definition), health: Arc::clone(health) }
+        let writer = AlarmWriter::new(Arc::clone(host), Arc::clone(output), Arc::clone(health));
+        let renderer = Renderer::new(Arc::clone(definition), output.space.clone(), output.id.to_string());
+        Self { writer, renderer: Arc::new(renderer) }
     }
 
-    /// Confirms the messages whose changes fit into one command.
+    /// Confirms the readings whose changes fit into one command.
     async fn store(&self, batch: &[BatchEntry<'_>], receipts: &SendReceipts) -> Result<(), SendFailure> {
         let add_messages = |draft: &mut AlarmDraft<'_>| {
             let changes =
@@ -55,11 +61,14 @@ impl AlarmTarget {
             self.writer.write(add_messages).await.map_err(|it| SendFailure::not_ready("send", it))?;
         let (changed, unchanged): (Vec<_>, Vec<_>) = (0..changes.len()).partition(|index| changes[*index]);
         receipts.stored(changed);
-        unchanged.into_iter().for_each(|index| receipts.skipped(index));
-        if let Some(alarm) = &self.definition.alarm {
-            let readings = batch[..changes.len()].iter().filter_map(|entry| entry.record.alarm.as_ref());
-            self.health.missing_keys.note(self.writer.output.revision, &alarm.raise.source, readings);
+        for index in unchanged {
+            match &batch[index].record.error {
+                Some(error) => receipts.rejected(index, error.clone()),
+                None => receipts.skipped(index),
+            }
         }
+        let AlarmWriter { output, health, .. } = &self.writer;
+        health.alarms.note_readings(output.revision, &self.renderer.definition, &batch[..changes.len()]);
         Ok(())
     }
 }
@@ -87,6 +96,6 @@ impl OutputTarget for AlarmTarget {
     }
 
     fn run(&self) -> BoxFuture<'_, ()> {
-        Box::pin(timers::run(&self.writer))
+        Box::pin(rounds::run(&self.writer, &self.renderer))
     }
 }

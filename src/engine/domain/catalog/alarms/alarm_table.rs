@@ -1,37 +1,31 @@
-//! The table of alarms, by rule and device.
+//! The table of alarms, by rule.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use smol_str::SmolStr;
 
 use super::alarm_change::AlarmMark;
-use crate::domain::alarm::Alarm;
+use super::mutes::{MuteScope, MuteTable};
+use super::reviews::DueReview;
+use super::rule_alarms::{AlarmRuleHead, RuleAlarms};
+use crate::domain::alarm::{ALARM_BYTES, AlarmMute, AlarmSeries, DeviceAlarms};
+use crate::domain::catalog::gates::Gate;
+use crate::domain::catalog::state::Catalog;
 use crate::domain::fairness::UsageLedger;
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
-use crate::domain::placement::home_of_message;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
-use crate::domain::timestamp::Timestamp;
 
-/// What the table knows of a rule. It outlasts the rule's output until the last alarm is cleared.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AlarmRuleHead {
-    /// The ID of the output.
-    pub id: QueueId,
-    pub registry: RegistryId,
-    pub name: SmolStr,
-    pub is_deleted: bool,
-    /// One for each partition.
-    pub marks: Arc<Vec<AlarmMark>>,
-}
+/// [`ALARM_BYTES`] before [`Gate::ALARM_KEYS`].
+const KEYLESS_ALARM_BYTES: u64 = 300;
 
-/// One item of the table in a snapshot. A rule precedes its alarms.
+/// One item of the table in a snapshot. A rule precedes its alarms and reviews.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AlarmItem {
     Rule(AlarmRuleHead),
-    Alarm { rule: QueueId, device: DeviceId, alarm: Alarm },
+    Series { rule: QueueId, device: DeviceId, series: Box<AlarmSeries> },
+    Review { rule: QueueId, partition: u16, due: DueReview },
+    Mute(Box<(MuteScope, AlarmMute)>),
 }
 
 impl AlarmItem {
@@ -39,92 +33,30 @@ impl AlarmItem {
     pub(in crate::domain::catalog) fn note_restore(&mut self) {
         match self {
             Self::Rule(head) => Arc::make_mut(&mut head.marks).fill(AlarmMark::default()),
-            Self::Alarm { alarm, .. } => alarm.note_restore(),
-        }
-    }
-}
-
-/// The alarms of one rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RuleAlarms {
-    pub(super) head: AlarmRuleHead,
-    folder: FolderId,
-    pub(super) active: OrdMap<DeviceId, Alarm>,
-    pub(super) pending: OrdMap<DeviceId, Alarm>,
-    /// The pending alarms by the partition of their device's messages, and by start.
-    timers: OrdSet<(u16, Timestamp, DeviceId)>,
-}
-
-impl RuleAlarms {
-    pub fn get(&self, device: &DeviceId) -> Option<&Alarm> {
-        self.active.get(device).or_else(|| self.pending.get(device))
-    }
-
-    pub fn mark(&self, partition: u16) -> AlarmMark {
-        self.head.marks.get(usize::from(partition)).copied().unwrap_or_default()
-    }
-
-    /// The starts and devices of a partition's pending alarms from a start on, oldest first.
-    pub(super) fn timers_from(
-        &self,
-        partition: u16,
-        start: Timestamp,
-    ) -> impl Iterator<Item = (Timestamp, &DeviceId)> {
-        let later = self.timers.range((partition, start, DeviceId::new(""))..);
-        later.take_while(move |timer| timer.0 == partition).map(|(_, start, device)| (*start, device))
-    }
-
-    /// The alarms of the devices from `first` on, by device.
-    pub(super) fn alarms_from(
-        &self,
-        first: &Bound<DeviceId>,
-        includes_pending: bool,
-    ) -> impl Iterator<Item = (&DeviceId, &Alarm)> + use<'_> {
-        let range = || (first.clone(), Bound::<DeviceId>::Unbounded);
-        let mut active = self.active.range(range()).peekable();
-        let mut pending = self.pending.range(range()).take_while(move |_| includes_pending).peekable();
-        std::iter::from_fn(move || {
-            let next_active = active.peek().map(|(device, _)| *device);
-            pending
-                .next_if(|(device, _)| next_active.is_none_or(|next| *device < next))
-                .or_else(|| active.next())
-        })
-    }
-
-    fn len(&self) -> usize {
-        self.active.len() + self.pending.len()
-    }
-
-    fn timer_key(&self, device: &DeviceId, alarm: &Alarm) -> (u16, Timestamp, DeviceId) {
-        (home_of_message(Some(device), &[], self.head.marks.len() as u16), alarm.start, device.clone())
-    }
-
-    fn remove(&mut self, device: &DeviceId) -> Option<Alarm> {
-        if !self.pending.contains_key(device) {
-            return self.active.remove(device);
-        }
-        let alarm = self.pending.remove(device)?;
-        self.timers.remove(&self.timer_key(device, &alarm));
-        Some(alarm)
-    }
-
-    fn insert(&mut self, device: &DeviceId, alarm: Alarm) {
-        if alarm.activation.is_some() {
-            self.active.insert(device.clone(), alarm);
-        } else {
-            self.timers.insert(self.timer_key(device, &alarm));
-            self.pending.insert(device.clone(), alarm);
+            Self::Series { series, .. } => series.alarm.iter_mut().for_each(|alarm| alarm.note_restore()),
+            Self::Review { .. } | Self::Mute(_) => {}
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::domain::catalog) struct AlarmTable {
-    /// A rule is added by its first batch.
+    /// A rule is added by its first batch or review.
     rules: OrdMap<QueueId, RuleAlarms>,
-    /// The deleted rules, each of which still has an alarm.
+    /// The deleted rules, each of which still has a key.
     deleted: OrdSet<(RegistryId, QueueId)>,
-    usage: UsageLedger,
+    pub(super) mutes: MuteTable,
+    /// The number of keys. What one counts as stored bytes depends on the format.
+    keys: UsageLedger,
+    text_bytes: UsageLedger,
+}
+
+impl Catalog {
+    /// What alarms and mutes count as stored bytes. `part` selects a space, a folder or the total.
+    pub fn alarm_bytes(&self, part: impl Fn(&UsageLedger) -> u64) -> u64 {
+        let each = if self.has(Gate::ALARM_KEYS) { ALARM_BYTES } else { KEYLESS_ALARM_BYTES };
+        each * part(&self.alarms.keys) + part(&self.alarms.text_bytes) + part(self.alarms.mutes.usage())
+    }
 }
 
 impl AlarmTable {
@@ -132,21 +64,20 @@ impl AlarmTable {
         self.rules.get(&id)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.usage.total() == 0
+    pub(super) fn rule_mut(&mut self, id: QueueId) -> Option<&mut RuleAlarms> {
+        self.rules.get_mut(&id)
     }
 
-    /// The number of alarms. Visits every rule.
+    pub(super) fn has_keys(&self) -> bool {
+        self.keys.total() > 0
+    }
+
+    /// The number of keys and mutes.
     pub(in crate::domain::catalog) fn count(&self) -> usize {
-        self.rules.values().map(RuleAlarms::len).sum()
+        self.keys.total() as usize + self.mutes.count()
     }
 
-    /// What the alarms count as stored bytes.
-    pub(in crate::domain::catalog) fn usage(&self) -> &UsageLedger {
-        &self.usage
-    }
-
-    pub(in crate::domain::catalog) fn first_deleted(&self) -> Option<&RuleAlarms> {
+    pub(super) fn first_deleted(&self) -> Option<&RuleAlarms> {
         self.rule(self.deleted.get_min()?.1)
     }
 
@@ -161,37 +92,43 @@ impl AlarmTable {
             return;
         }
         self.deleted.extend(head.is_deleted.then(|| (head.registry.clone(), head.id)));
-        let (active, pending, timers) = Default::default();
-        self.rules.insert(head.id, RuleAlarms { head, folder, active, pending, timers });
+        self.rules.insert(head.id, RuleAlarms::new(head, folder));
     }
 
     /// Leaves the alarms of a deleted output to the ticks.
     pub(in crate::domain::catalog) fn delete_rule(&mut self, id: QueueId) {
         let Some(rule) = self.rules.get_mut(&id) else { return };
         rule.head.is_deleted = true;
+        rule.reviews.clear();
         self.deleted.insert((rule.head.registry.clone(), id));
         self.forget_if_finished(id);
     }
 
     fn forget_if_finished(&mut self, id: QueueId) {
-        if let Some(rule) = self.rules.get(&id).filter(|rule| rule.head.is_deleted && rule.len() == 0) {
+        if let Some(rule) = self.rules.get(&id).filter(|rule| rule.head.is_deleted && rule.devices.is_empty())
+        {
             self.deleted.remove(&(rule.head.registry.clone(), id));
             self.rules.remove(&id);
         }
     }
 
-    /// Sets or removes a device's alarm, and returns the previous one.
-    pub(super) fn replace(&mut self, id: QueueId, device: &DeviceId, alarm: Option<Alarm>) -> Option<Alarm> {
-        let rule = self.rules.get_mut(&id)?;
-        let before = rule.remove(device);
-        let bytes = |alarm: &Option<Alarm>| alarm.as_ref().map_or(0, Alarm::counted_bytes);
+    /// Replaces all keys of a device.
+    pub(super) fn replace(&mut self, id: QueueId, device: &DeviceId, after: &DeviceAlarms) {
+        let Some(rule) = self.rules.get_mut(&id) else { return };
+        let before = rule.replace(device, after);
         let space = SpaceId::Registry(rule.head.registry.clone());
-        self.usage.replace(&rule.folder, &space, bytes(&before), bytes(&alarm));
-        match alarm {
-            Some(alarm) => rule.insert(device, alarm),
-            None => self.forget_if_finished(id),
-        }
-        before
+        let bytes = |alarms: &DeviceAlarms| alarms.series().iter().map(AlarmSeries::text_bytes).sum::<u64>();
+        self.text_bytes.replace(&rule.folder, &space, bytes(&before), bytes(after));
+        self.keys.replace(&rule.folder, &space, before.series().len() as u64, after.series().len() as u64);
+        self.forget_if_finished(id);
+    }
+
+    /// Adds or replaces one key of a device.
+    pub(super) fn put(&mut self, id: QueueId, device: &DeviceId, series: AlarmSeries) {
+        let known = self.rule(id).and_then(|rule| rule.get(device)).cloned().unwrap_or_default();
+        let key = series.key.clone();
+        let others = known.series().iter().filter(|it| it.key != key).cloned();
+        self.replace(id, device, &others.chain([series]).collect());
     }
 
     pub(super) fn set_mark(&mut self, id: QueueId, partition: u16, mark: AlarmMark) {
@@ -211,12 +148,23 @@ impl AlarmTable {
     }
 
     pub(in crate::domain::catalog) fn items(&self) -> impl Iterator<Item = AlarmItem> {
-        self.rules.values().flat_map(|rule| {
-            let alarms = rule.active.iter().chain(&rule.pending).map(move |(device, alarm)| {
-                AlarmItem::Alarm { rule: rule.head.id, device: device.clone(), alarm: alarm.clone() }
+        let of_rules = self.rules.values().flat_map(|alarms| {
+            let rule = alarms.head.id;
+            let series = alarms.raised_series_first().map(move |(device, series)| AlarmItem::Series {
+                rule,
+                device: device.clone(),
+                series: Box::new(series.clone()),
             });
-            std::iter::once(AlarmItem::Rule(rule.head.clone())).chain(alarms)
-        })
+            let reviews = alarms.reviews.iter();
+            let reviews = reviews.map(move |(partition, due)| AlarmItem::Review {
+                rule,
+                partition: *partition,
+                due: due.clone(),
+            });
+            std::iter::once(AlarmItem::Rule(alarms.head.clone())).chain(series).chain(reviews)
+        });
+        let mutes = self.mutes.starting(MuteScope::first());
+        of_rules.chain(mutes.map(|(scope, mute)| AlarmItem::Mute(Box::new((scope.clone(), mute.clone())))))
     }
 
     /// The table after [`AlarmItem::note_restore`] on each of its items.
@@ -230,10 +178,12 @@ impl AlarmTable {
                         rule.head = head;
                     }
                 }
-                AlarmItem::Alarm { rule, device, alarm } if alarm.activation.is_none() => {
-                    restored.replace(rule, &device, Some(alarm));
+                AlarmItem::Series { rule, device, series }
+                    if series.alarm.as_ref().is_some_and(|it| it.activation.is_none()) =>
+                {
+                    restored.put(rule, &device, *series);
                 }
-                AlarmItem::Alarm { .. } => {}
+                _ => {}
             }
         }
         restored

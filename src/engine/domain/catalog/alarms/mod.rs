@@ -1,12 +1,17 @@
-//! The alarms of devices. Each rule is an output, whose target evaluates the messages and runs the timers.
+//! The alarms of devices. Each rule is an output, whose target evaluates the messages and runs the timers and reviews.
 //!
-//! Reading order: [`alarm_change`] has the commands, and [`alarm_table`] the state. [`transitions`] applies the
-//! commands and emits the events, and [`alarm_query`] reads the table.
+//! Reading order: [`alarm_change`] has the commands. [`alarm_table`] is the state, with the [`rule_alarms`] of each
+//! rule. [`transitions`] applies observations and emits the events, [`manual_changes`] applies what people do, and
+//! [`mutes`] has the table of mutes. [`reviews`] notes what rules must evaluate again, and [`alarm_query`] reads.
 //!
 //! Invariants: each `raised` event is followed by at most one `acknowledged` event and exactly one `cleared` event.
-//! Only an enabled device has alarms.
+//! Only an enabled device has alarms. No alarm is active while a mute holds for it.
 
 pub(super) mod alarm_change;
 pub(super) mod alarm_query;
 pub(super) mod alarm_table;
+mod manual_changes;
+pub(super) mod mutes;
+pub(super) mod reviews;
+pub(super) mod rule_alarms;
 mod transitions;

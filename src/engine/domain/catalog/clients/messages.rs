@@ -219,6 +219,7 @@ impl Catalog {
             self.change_messages(&space, |messages| messages.replace(&space, (&message, old), shared));
         }
         self.messages.cleared.forget_old(at);
+        self.review_changed_config(&canonical);
         Ok(canonical)
     }
 

@@ -68,7 +68,7 @@ impl Catalog {
             SharedResource::StoredBytes => {
                 self.usage.stored_bytes.of_space(space)
                     + self.revocations.usage().of_space(space)
-                    + self.alarms.usage().of_space(space)
+                    + self.alarm_bytes(|it| it.of_space(space))
             }
             SharedResource::QueueBytes => 0,
             SharedResource::CommandBytes => self.usage.pending_command_bytes.of_space(space),
@@ -85,7 +85,7 @@ impl Catalog {
                 space: self.used_by(space, resource),
                 folder: self.usage.stored_bytes.of_folder(folder)
                     + self.revocations.usage().of_folder(folder)
-                    + self.alarms.usage().of_folder(folder),
+                    + self.alarm_bytes(|it| it.of_folder(folder)),
             },
             SharedResource::CommandBytes => self.usage.pending_command_bytes.holding(folder, space),
             _ => Holding {

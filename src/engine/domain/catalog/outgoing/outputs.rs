@@ -148,6 +148,7 @@ impl Catalog {
                     is_paused_by_restore,
                     ..Output::clone(&output)
                 }));
+                self.request_full_review(output.id);
                 output
             }
             OutputChange::Pause(id, is_paused) => {
@@ -157,6 +158,9 @@ impl Catalog {
                     is_paused_by_restore: false,
                     ..Output::clone(&output)
                 }));
+                if output.is_paused {
+                    self.request_full_review(id);
+                }
                 output
             }
             OutputChange::ForgetFilters { id, revision, filters } => {

@@ -5,6 +5,7 @@
 
 use crate::domain::catalog::clients::session_lookup::SessionLookup;
 use crate::domain::catalog::state::Catalog;
+use crate::domain::fairness::UsageLedger;
 use crate::domain::memory_parts::{MemoryBreakdown, MemoryPart};
 
 const SPACE_BYTES: u64 = 2000;
@@ -53,7 +54,7 @@ impl Catalog {
         parts.add(Sessions, self.sessions.topic_list_bytes() + self.persistent.topic_list_bytes());
         parts.add(Credentials, self.index.certificate_text_bytes.0 + self.provisioning.memory_bytes());
         parts.add(Credentials, self.revocations.usage().total());
-        parts.add(StoredMessages, self.messages.memory_bytes() + self.alarms.usage().total());
+        parts.add(StoredMessages, self.messages.memory_bytes() + self.alarm_bytes(UsageLedger::total));
         for commands in [&self.mailboxes.open, &self.mailboxes.done] {
             parts.add(Commands, commands.bytes + commands.count * COMMAND_BYTES);
         }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 /// The items of all `lists`, in the order of `key`. Each list must be in that order.
-pub(super) fn merge_by_key<List: Iterator, Key: Ord>(
+pub(in crate::domain::catalog) fn merge_by_key<List: Iterator, Key: Ord>(
     lists: impl Iterator<Item = List>,
     key: impl Fn(&List::Item) -> Key,
 ) -> impl Iterator<Item = List::Item> {

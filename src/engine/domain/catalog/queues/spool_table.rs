@@ -104,7 +104,7 @@ impl SpoolItem {
             Self::Lifecycle(event) => {
                 event.client.as_ref().map_or(0, |(client_id, _)| client_id.len())
                     + event.command.as_ref().map_or(0, |command| command.counted_bytes() as usize)
-                    + event.alarm.as_ref().map_or(0, |alarm| alarm.name.len() + alarm.fields.json().len())
+                    + event.alarm.as_ref().map_or(0, |alarm| alarm.text_bytes())
             }
             Self::Fence { .. } => 0,
         };

@@ -172,14 +172,15 @@ impl Catalog {
         Ok((OperationMetadata::UpdateDevice { id: input.id }, OperationResponse::Device(device.into())))
     }
 
-    /// Disconnects a disabled device, and clears its alarms. Otherwise, if its aliases changed, retries the assignment
-    /// of waiting commands.
+    /// Disconnects a disabled device, and clears its alarms. Otherwise requests a review of its alarms and, if its
+    /// aliases changed, retries the assignment of waiting commands.
     pub(super) fn device_access_changed(
         &mut self,
         before: &Device,
         device: &Device,
         events: &mut Vec<Event>,
     ) {
+        self.review_changed_device(before, device);
         if device.is_disabled {
             self.retire_certificates(device);
             self.clear_alarms_of(device, AlarmClearReason::DeviceDisabled, events);
@@ -209,6 +210,7 @@ impl Catalog {
         self.change_messages(&space, |messages| messages.remove_device(&registry_id, &id));
         self.silence.remove_mark(&registry_id, &id);
         self.clear_alarms_of(&device, AlarmClearReason::DeviceDeleted, events);
+        self.remove_mutes_of(&registry_id, &id);
         let principal = Principal::Device { device: id.clone(), registry: registry_id.clone() };
         self.end_sessions_of(&principal, events);
         self.note_lifecycle((&registry_id, &id), LifecycleKind::Deleted, None, None, events);

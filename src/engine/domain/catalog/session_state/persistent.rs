@@ -92,7 +92,7 @@ impl Catalog {
                 (self.has_expiry_caps() || !self.endings.is_empty() || !self.index.labels.is_finished())
                     .then(Timestamp::default),
             )
-            .chain(self.alarms.first_deleted().map(|_| Timestamp::default()))
+            .chain(self.next_alarm_tick())
             .chain(self.index.logins.first_to_expire().map(|(at, _)| *at))
             .min()
     }
@@ -106,7 +106,7 @@ impl Catalog {
         self.advance_expiry_caps();
         self.advance_label_index();
         self.expire_history(now);
-        self.clear_deleted_rules(now, events);
+        self.tidy_alarms(now, events);
         self.end_next_piece(Some((position, now)), events);
         let mut wills_left =
             if self.has(Gate::PACED_DISCONNECTS) { ENDED_AT_ONCE.get() } else { TICK_ITEMS_MAX.get() };

@@ -1,6 +1,9 @@
 //! Alarms in the catalog. The tests play the output, and check after each command that a snapshot loses nothing.
 
 use std::assert_matches;
+mod people;
+mod reviews;
+
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
@@ -9,7 +12,7 @@ use super::outputs::output;
 use super::{Fixture, device};
 use crate::domain::alarm::AlarmVerdict::{Clear, Keep, Raise};
 use crate::domain::alarm::{
-    AlarmFields, AlarmObservation, AlarmRule, AlarmSeverity, AlarmState, AlarmVerdict,
+    AlarmFields, AlarmId, AlarmKey, AlarmObservation, AlarmRule, AlarmSeverity, AlarmState, AlarmVerdict,
 };
 use crate::domain::catalog::{
     AlarmAction, AlarmBatch, AlarmChange, AlarmFilter, AlarmMark, AttributesPatch, Catalog, Change, Command,
@@ -38,7 +41,7 @@ struct Plant {
 
 impl Plant {
     fn new(for_s: u32) -> Self {
-        let alarm = Some(AlarmRule { for_s, severity: AlarmSeverity::Critical });
+        let alarm = Some(AlarmRule { for_s, severity: AlarmSeverity::Critical, ..AlarmRule::default() });
         let rule = Output { id: Output::id_of(2), name: "hot".into(), alarm, ..output("r", &["a"]) };
         let mut plant = Self { fixture: Fixture::new(), rule: rule.clone() };
         plant.put(output("r", &["$lifecycle/+/alarm"])).unwrap();
@@ -67,13 +70,19 @@ impl Plant {
 
     fn batch(&self, second: u64, verdict: AlarmVerdict, devices: &[&str]) -> AlarmBatch {
         let fields = AlarmFields::new(&json!({ "second": second }).to_string());
-        let seen = AlarmObservation { at: at(second), verdict, fields };
+        let seen =
+            AlarmObservation { fields, ..AlarmObservation::new(AlarmKey::default(), at(second), verdict) };
         AlarmBatch {
             output: self.rule.id,
             revision: self.rule.revision,
             at: at(second + 1),
-            marks: vec![(0, AlarmMark { version: self.mark().version + 1, end: second, at: at(second) })],
+            marks: vec![(
+                0,
+                AlarmMark { version: self.mark().version + 1, end: second, item_end: 0, at: at(second) },
+            )],
             observations: devices.iter().map(|id| (DeviceId::new(*id), seen.clone())).collect(),
+            reviewed: None,
+            refused_partitions: 0,
         }
     }
 
@@ -85,11 +94,29 @@ impl Plant {
         self.submit(self.batch(second, verdict, devices)).unwrap();
     }
 
-    fn by_hand(&mut self, name: &str, action: AlarmAction) -> Result<Outcome, Rejection> {
+    fn by_hand(&mut self, name: &str, action: AlarmAction) -> Result<usize, Rejection> {
         let devices = ["d1", "d2", "d1", "unknown"].map(DeviceId::new).into();
-        let registry = RegistryId::new("r");
-        let change = ManualAlarmChange { registry, name: name.into(), devices, action, at: at(90) };
-        self.apply(Command::ChangeAlarms(AlarmChange::Manual(change)))
+        let (registry, ids) = (RegistryId::new("r"), Vec::new());
+        self.count_changes(AlarmChange::Manual(ManualAlarmChange {
+            registry,
+            name: name.into(),
+            devices,
+            ids,
+            action,
+            at: at(90),
+        }))
+    }
+
+    fn count_changes(&mut self, change: AlarmChange) -> Result<usize, Rejection> {
+        match self.apply(Command::ChangeAlarms(change))? {
+            Outcome::AlarmsChanged(changed) => Ok(changed.len()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn listed_ids(&self, state: AlarmState) -> Vec<AlarmId> {
+        let filter = AlarmFilter { state: Some(state), ..AlarmFilter::default() };
+        self.catalog().selected_alarms(&filter, |_| true).map(|it| it.id()).collect()
     }
 
     fn disable(&mut self, id: &str) {
@@ -131,13 +158,14 @@ fn the_events_of_an_alarm_keep_its_time_and_severity_and_name_no_person() {
     let due =
         |plant: &Plant, until| plant.catalog().due_alarms(&plant.rule, 0, (at(until), at(until)), 9).len();
     assert_eq!((plant.take_events().len(), due(&plant, 29), due(&plant, 30)), (0, 0, 1));
-    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(Outcome::AlarmsChanged(0)));
+    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(0));
     plant.observe(33, Keep, &["d1"]);
     assert_eq!(due(&plant, 99), 0);
+    let id = plant.listed_ids(AlarmState::Raised)[0].to_string();
     plant.rule = Output { revision: 2, alarm: Some(AlarmRule::default()), ..plant.rule };
     plant.put(plant.rule.clone()).unwrap();
-    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(Outcome::AlarmsChanged(1)));
-    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(Outcome::AlarmsChanged(0)));
+    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(1));
+    assert_eq!(plant.by_hand("hot", acknowledge()), Ok(0));
     plant.observe(95, Clear, &["d1", "d1"]);
 
     let mut payloads = plant.take_payloads();
@@ -148,6 +176,7 @@ fn the_events_of_an_alarm_keep_its_time_and_severity_and_name_no_person() {
             "type": "alarm", "device_id": "d1", "device_name": "", "online": false, "sequence": null,
             "time": format!("1970-01-01T00:{time}Z"), "alarm": "hot", "state": state, "severity": "critical",
             "raised_time": "1970-01-01T00:00:30Z", "fields": { "second": second },
+            "alarm_id": id, "key": "", "labels": {},
         })
     };
     let mut cleared = event("cleared", "01:36", 95);
@@ -168,7 +197,7 @@ fn a_late_repeated_or_paused_batch_is_rejected() {
     plant.observe(11, Raise, &["d2"]);
     plant.apply(Command::ChangeOutput(OutputChange::Pause(plant.rule.id, true))).unwrap();
     assert!(plant.submit(plant.batch(12, Raise, &["d1"])).is_err());
-    assert_eq!(plant.by_hand("hot", AlarmAction::Clear), Ok(Outcome::AlarmsChanged(1)));
+    assert_eq!(plant.by_hand("hot", AlarmAction::Clear), Ok(1));
     assert_eq!(plant.take_events(), ["d2 raised", "d2 manual"]);
     let no_rule = Rejection::NotFound { resource: Resource::AlarmRule, id: "history".into() };
     assert_eq!(plant.by_hand("history", AlarmAction::Clear), Err(no_rule));
@@ -186,7 +215,7 @@ fn only_an_enabled_device_of_the_registry_has_alarms() {
     assert_eq!(plant.stored_bytes(), 0, "the message is older than its device");
     plant.observe(10, Raise, &["d1", "d2", "d3", "u", "unknown"]);
     plant.observe(20, Raise, &["d1", "d2", "d4"]);
-    assert_eq!(plant.stored_bytes(), 3 * (300 + r#"{"second":10}"#.len() as u64));
+    assert_eq!(plant.stored_bytes(), 3 * (450 + r#"{"second":10}"#.len() as u64));
     plant.disable("d1");
     plant.disable("d4");
     plant.fixture.done(Change::DeleteDevice { id: DeviceId::new("d2") });
@@ -242,7 +271,10 @@ fn a_restore_keeps_alarms_restarts_timers_and_forgets_marks() {
     );
     plant.fixture.catalog = restored;
     assert_eq!((plant.mark(), plant.catalog().active_alarms(&plant.rule)), (AlarmMark::default(), 1));
-    assert_eq!(plant.catalog().due_alarms(&plant.rule, 0, (at(997), at(1000)), 9), [DeviceId::new("d2")]);
+    assert_eq!(
+        plant.catalog().due_alarms(&plant.rule, 0, (at(997), at(1000)), 9),
+        [(DeviceId::new("d2"), AlarmKey::default())]
+    );
     plant.take_events();
     plant.observe(999, Keep, &["d2"]);
     plant.observe(1019, Keep, &["d2"]);
@@ -254,12 +286,15 @@ fn a_restore_keeps_alarms_restarts_timers_and_forgets_marks() {
 #[test]
 fn a_mark_covers_replays_but_not_a_recreated_partition() {
     let mut mark = AlarmMark::default();
-    mark.pass(7, at(105), at(100));
-    let covers = |number, second, now_s| mark.covers(number, at(second), at(now_s));
+    mark.pass((7, None), at(105), at(100));
+    let covers = |number, second, now_s| mark.covers((number, None), at(second), at(now_s));
     assert_eq!(
         [covers(7, 105, 110), covers(8, 99, 110), covers(0, 106, 110), covers(7, 9, 10)],
         [true, false, false, false]
     );
+    mark.pass((8, Some(1)), at(105), at(100));
+    let covers = |position| mark.covers(position, at(105), at(110));
+    assert_eq!([(7, Some(5)), (8, Some(1)), (8, Some(2))].map(covers), [true, true, false]);
 
     let mut plant = Plant::new(0);
     plant.observe(10, Raise, &["d1"]);
@@ -297,16 +332,21 @@ fn pages_list_each_selected_alarm_once() {
     };
     let all = AlarmFilter { includes_pending: true, ..AlarmFilter::default() };
     for (filter, expected) in [
-        (all.clone(), "cold d1, cold d2, hot d1, hot d2"),
-        (AlarmFilter::default(), "cold d1, cold d2, hot d2"),
-        (AlarmFilter { device: Some(DeviceId::new("d1")), ..all.clone() }, "cold d1, hot d1"),
+        (all.clone(), "hot d1, hot d2, cold d1, cold d2"),
+        (AlarmFilter::default(), "hot d2, cold d1, cold d2"),
+        (AlarmFilter { device: Some(DeviceId::new("d1")), ..all.clone() }, "hot d1, cold d1"),
         (AlarmFilter { name: Some("hot".into()), ..all.clone() }, "hot d1, hot d2"),
+        (AlarmFilter { severity: Some(AlarmSeverity::Warning), ..all.clone() }, "cold d1, cold d2"),
+        (AlarmFilter { state: Some(AlarmState::Pending), ..AlarmFilter::default() }, "hot d1"),
+        (AlarmFilter { search: "D2".into(), ..all.clone() }, "hot d2, cold d2"),
         (AlarmFilter { registry: Some(RegistryId::new("r2")), ..all.clone() }, ""),
     ] {
         assert_eq!([list(&filter, 1), list(&filter, 3), list(&filter, 0)], [expected; 3]);
     }
     assert!(catalog.list_alarms(&all, |_| false, 0, "").unwrap().alarms.is_empty());
     assert_eq!(catalog.list_alarms(&all, |_| true, 0, "x").err(), Some(PageError::BadToken));
+    let counts = catalog.count_alarms(&all, |_| true);
+    assert_eq!((counts.critical, counts.warning, counts.pending), (1, 2, 1));
     let active: Vec<_> = catalog.active_alarms_of(catalog.device("d1").unwrap()).collect();
     assert_eq!((active.len(), active[0].name, active[0].alarm.state()), (1, "cold", AlarmState::Raised));
 }
@@ -316,9 +356,9 @@ fn a_folder_quota_limits_fields_but_refuses_no_alarm() {
     let mut plant = Plant::new(0);
     let quotas = [(SharedResource::StoredBytes, Some(400))].into();
     plant.apply(Command::ChangeQuotas(FolderId::new("f"), quotas)).unwrap();
-    assert!(plant.catalog().has_room_for_alarm_fields(&plant.rule.space, 400));
+    assert!(plant.catalog().has_room_for_alarms(&plant.rule.space, 400));
     plant.observe(10, Raise, &["d1", "d2"]);
     assert_eq!(plant.catalog().active_alarms(&plant.rule), 2);
-    assert!(!plant.catalog().has_room_for_alarm_fields(&plant.rule.space, 1));
+    assert!(!plant.catalog().has_room_for_alarms(&plant.rule.space, 1));
     assert_eq!(plant.rule.queue_policy(plant.rule.dead_letters(), true).ceiling.messages_max, Some(100));
 }

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::{any, prop};
-use rookery_engine::domain::alarm::{AlarmRule, AlarmVerdict};
+use rookery_engine::domain::alarm::AlarmRule;
 use rookery_engine::domain::catalog::{AlarmChange, Command, Event, OutputChange};
 use rookery_engine::domain::id::RegistryId;
 use rookery_engine::domain::output::{Intake, StatedLimits};
 use rookery_engine::domain::principal::SpaceId;
 use rookery_engine::domain::queue::envelope::{AppendPosition, Envelope};
 use rookery_engine::domain::queue::{QueueId, QueueLimits, QueuedMessage};
-use rookery_engine::domain::running_time::RunningTime;
 use rookery_engine::mqtt::qos::QoS;
 
 use super::*;
@@ -62,7 +61,7 @@ impl RuleWithQueue {
             (
                 message,
                 OutputRecord {
-                    alarm: Some(AlarmReading { verdict, raise: Ok(None) }),
+                    alarm: Some(Box::new(AlarmReading::new(verdict, Ok(None)))),
                     ..OutputRecord::default()
                 },
             )
@@ -83,7 +82,7 @@ impl RuleWithQueue {
     }
 
     fn plan(&self, own: &OwnMarks, from: usize, count: usize) -> AlarmPlan {
-        let mut draft = AlarmDraft::new(&self.catalog, &self.output, own, NOW);
+        let mut draft = AlarmDraft::new(&self.catalog, &self.output, own, NOW, AlarmRoom::Free);
         for (message, record) in self.queue.iter().skip(from).take(count) {
             draft.add_message(&BatchEntry { partition: 0, message, record });
         }
@@ -103,14 +102,17 @@ impl RuleWithQueue {
 
     /// What one reader without any failure would have emitted.
     fn expected(&self) -> Vec<(DeviceId, &'static str)> {
-        let (rule, mut alarms, mut events) = (self.output.alarm.unwrap(), HashMap::new(), Vec::new());
+        let (rule, mut alarms, mut events) =
+            (self.output.alarm.unwrap(), HashMap::<DeviceId, DeviceAlarms>::new(), Vec::new());
         for (message, record) in &self.queue {
             let device = message.envelope.as_ref().unwrap().device.clone().unwrap();
             let verdict = record.alarm.as_ref().unwrap().verdict;
-            let seen = AlarmObservation { verdict, ..AlarmObservation::of_timer(message.at) };
-            for step in
-                rule.advance(alarms.entry(device.clone()).or_default(), &seen, NOW, &RunningTime::default())
-            {
+            let seen = AlarmObservation::new(AlarmKey::default(), message.at, verdict);
+            let own = alarms.entry(device.clone()).or_default();
+            let context = self.catalog.alarm_context(&self.output, &device, NOW);
+            let Some(effect) = own.observe(rule, &seen, &context).unwrap() else { continue };
+            *own = effect.alarms;
+            for step in effect.steps {
                 match step.kind {
                     AlarmStepKind::Raised => events.push((device.clone(), "raised")),
                     AlarmStepKind::Cleared => events.push((device.clone(), "cleared")),
@@ -189,10 +191,43 @@ fn timers_take_only_what_was_due() {
     let mut rule = RuleWithQueue::new(10, [(0, AlarmVerdict::Raise), (1, AlarmVerdict::Raise)]);
     let AlarmPlan { batch, marks, .. } = rule.plan(&OwnMarks::new(), 0, 2);
     assert!(rule.store(batch.unwrap()));
-    let mut draft = AlarmDraft::new(&rule.catalog, &rule.output, &marks, NOW);
+    let mut draft = AlarmDraft::new(&rule.catalog, &rule.output, &marks, NOW, AlarmRoom::Free);
     assert!(!draft.add_timers(0, Timestamp::default().plus_seconds(10)));
     assert!(draft.add_timers(0, Timestamp::default().plus_seconds(11)));
     let batch = draft.into_plan(1).batch.unwrap();
     assert!(rule.store(batch));
     assert_eq!(rule.emitted(), [(DeviceId::new("d0"), "raised")]);
+}
+
+#[test]
+fn new_alarms_wait_for_memory_or_are_refused_while_clearing_goes_on() {
+    let mut rule =
+        RuleWithQueue::new(0, [(0, AlarmVerdict::Raise), (1, AlarmVerdict::Raise), (0, AlarmVerdict::Clear)]);
+    rule.catalog.enter_format(12);
+    let AlarmPlan { batch, marks, cost } = rule.plan(&OwnMarks::new(), 0, 1);
+    assert!(rule.store(batch.unwrap()) && cost.growth_bytes == ALARM_BYTES);
+    let plan_with = |room| {
+        let mut draft = AlarmDraft::new(&rule.catalog, &rule.output, &marks, NOW, room);
+        for (message, record) in &rule.queue[1..] {
+            draft.add_message(&BatchEntry { partition: 0, message, record });
+        }
+        draft.into_plan(1)
+    };
+    assert!(plan_with(AlarmRoom::Short).cost.lacks_memory);
+    let AlarmPlan { batch, cost, .. } = plan_with(AlarmRoom::Exhausted);
+    assert_eq!((cost.lacks_memory, cost.refusal), (false, Some(AlarmRefusal::Memory)));
+    assert!(rule.store(batch.unwrap()));
+    assert_eq!(rule.emitted(), [(DeviceId::new("d0"), "raised"), (DeviceId::new("d0"), "cleared")]);
+    assert!(rule.catalog.alarms_of_rule(&rule.output).unwrap().due_review(0).is_some());
+}
+
+#[test]
+fn readings_that_only_advance_the_time_need_one_observation() {
+    let mut rule = RuleWithQueue::new(0, [(0, AlarmVerdict::Raise); 50]);
+    for (message, record) in &mut rule.queue {
+        record.alarm.as_mut().unwrap().taken_at = Some(message.at);
+    }
+    let batch = rule.plan(&OwnMarks::new(), 0, 50).batch.unwrap();
+    let times: Vec<_> = batch.observations.iter().map(|(_, seen)| seen.taken_at.unwrap().seconds()).collect();
+    assert_eq!(times, [1, 50]);
 }

@@ -152,7 +152,7 @@ impl Catalog {
             Entity::Registry(before, registry) => self.replace_registry(before.as_deref(), registry, events),
             Entity::Device(before, device) => {
                 self.end_copies(&device, &ending_copies, events);
-                self.replace_device(before.as_deref(), device, events)
+                self.replace_device(before.as_deref(), device, put.at, events)
             }
             Entity::Broker(before, broker) => self.replace_broker(before.as_deref(), broker, events),
         };
@@ -399,6 +399,7 @@ impl Catalog {
         &mut self,
         before: Option<&Device>,
         device: Arc<Device>,
+        at: Timestamp,
         events: &mut Vec<Event>,
     ) -> (OperationMetadata, OperationResponse) {
         match before {
@@ -419,7 +420,8 @@ impl Catalog {
         }
         if before != Some(&device) {
             let kind = if before.is_some() { LifecycleKind::Updated } else { LifecycleKind::Created };
-            self.note_lifecycle((&device.registry_id, &device.id), kind, None, None, events);
+            let at = self.has(Gate::PUT_EVENT_TIMES).then_some(at);
+            self.note_lifecycle((&device.registry_id, &device.id), kind, at, None, events);
         }
         let id = device.id.clone();
         let metadata = match before {
