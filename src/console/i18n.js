@@ -8,6 +8,7 @@ export const language = chosen();
 const PARTS = [
   'csv', 'deeds',
   'outputs', 'fleet', 'editor', 'usage', 'identity', 'trace', 'rollouts', 'navigation', 'changes', 'alarms',
+  'recent',
 ];
 const FILES = [language, ...PARTS.map((part) => `${part}.${language}`)];
 export const readTexts = async (name) => (await fetch(`/console/i18n/${name}.json`)).json();

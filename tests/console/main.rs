@@ -273,6 +273,11 @@ fn silent_devices_are_counted_filtered_and_labeled() {
 }
 
 #[test]
+fn recent_messages_fill_the_list_and_the_chart() {
+    run_of("recent.py", "", &Node::start(binary()));
+}
+
+#[test]
 fn certificate_rules_and_warnings() {
     run_of("fleet.py", "certificate_rules_and_warnings", &Node::start(binary()));
 }

@@ -27,6 +27,7 @@ import { labels } from '../parts/pairs.js';
 import { live } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
 import { waitingFor } from '../parts/queues.js';
+import { RecentList } from '../parts/recent.js';
 import { pathOfRights, rights, typeLabel } from '../parts/rights.js';
 import { deviceRollouts } from '../parts/rollouts.js';
 import { proposeRule, ruleText } from '../parts/rules.js';
@@ -53,14 +54,18 @@ export async function devicePage({ id, signal }) {
   const { registryId } = device;
   const registry = await get(pathOf('registry', registryId), {}, signal);
   setPageFolder(registry.folderId, signal);
-  const contentCards = mayReadMessages() && !typeLabel(device.type) ? [lastValues, twinCard, commandsCard] : [];
+  const recent = mayReadMessages() && !typeLabel(device.type) ? new RecentList(device, signal) : undefined;
+  const contentCards = recent ? [() => lastValues(device, recent, signal), async () => recent.node] : [];
+  if (recent) contentCards.push(...[twinCard, commandsCard].map((card) => () => card(device, signal)));
   const turn = accessSwitch(device);
   const unlogged = make('ul.log', { 'aria-label': t('device.evidence') });
   const [title, details, gateways] = [new Text(), make('div'), gatewayCard(signal)];
   const noCredentials = make('li.strong', t('credentials.none'));
   const send = make('button.button.primary', { onclick: () => sendOfCard.click() }, t('command.send'));
   let isChild = false;
-  const onStatus = ({ reason, isDisabled, missingRule: rule }) => {
+  const onStatus = (latest) => {
+    const { reason, isDisabled, missingRule: rule } = latest;
+    recent?.follow(latest);
     turn.set(isDisabled);
     isChild = reason === 'VIA_GATEWAY';
     // A child receives no commands, and needs no credentials.
@@ -80,7 +85,7 @@ export async function devicePage({ id, signal }) {
     section(rights(device, signal)),
     section(sessionsCard(id, t('nav.sessions'), signal)),
     section(waitingFor(id, signal)),
-    ...contentCards.map((card) => section(card(device, signal))),
+    ...contentCards.map((card) => section(card())),
   ]);
   await live(STATUS_EVERY_S, signal, read, (latest) => {
     device = { ...latest, type: device.type };

@@ -20,6 +20,7 @@ import { errorText, section } from '../parts/notice.js';
 import { labels } from '../parts/pairs.js';
 import { keepingFocus, live, poll } from '../parts/poll.js';
 import { publish } from '../parts/publish.js';
+import { recentSettingCard } from '../parts/recent.js';
 import { rules } from '../parts/rules.js';
 import { sessionsCard } from '../parts/session_rows.js';
 import { mailboxSettings, sessionSettings } from '../parts/session_settings.js';
@@ -45,7 +46,7 @@ export async function spacePage(kind, { id, signal }) {
   });
   const isRegistry = kind === 'registry';
   const ofRegistry = [silentAfterCard, mailboxSettings, refusedPublish, topicSettingsCard, expiredCertificatesCard];
-  ofRegistry.push(supportCommandsCard);
+  ofRegistry.push(recentSettingCard, supportCommandsCard);
   const cards = (path, builders) => section(settingCards(path, builders, id, signal));
   const settingsPath = `/rookery/v1/spaces/${encodeURIComponent(id)}/settings`;
   const [access, log, special, persistent, settings, counts, authorities, clients] = await Promise.all([

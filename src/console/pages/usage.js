@@ -51,6 +51,7 @@ const MEMORY_PARTS = [
   'operation_history',
   'connections',
   'queues',
+  'recent_messages',
   'caches',
   'other',
 ];

@@ -1,4 +1,4 @@
-// What a device has last said: its stored messages, and the events that come while the page is open.
+// What a device has last said: its stored and recent messages, and the events that come while the page is open.
 
 import { get } from '../api.js';
 import { fill, make } from '../dom.js';
@@ -9,6 +9,7 @@ import { visibleTopic } from './names.js';
 import { failure } from './notice.js';
 import { keepingFocus } from './poll.js';
 import { numberPlot, Readings } from './readings.js';
+import { isWhole } from './recent.js';
 import { keepFollowing } from './stream.js';
 import { table } from './table.js';
 
@@ -119,14 +120,50 @@ function valuesTable(topics, isCut) {
 }
 
 /**
+ * The topic that subscribers see, for one that the device has used.
  * @param {Device} device
+ * @param {string} topic
+ */
+function canonical({ id, registryId, topicAliases = {} }, topic) {
+  /** @type {Record<string, string>} */
+  const prefixes = { '$me/device': `$devices/${id}`, '$me/registry': `$registries/${registryId}`, ...topicAliases };
+  const matches = Object.keys(prefixes).filter((prefix) => topic === prefix || topic.startsWith(`${prefix}/`));
+  const [longest] = matches.sort((one, other) => other.length - one.length);
+  return longest ? prefixes[longest] + topic.slice(longest.length) : topic;
+}
+
+/**
+ * The stored messages, and the recent ones that were accepted and are whole. Oldest first.
+ * @param {Device} device
+ * @param {import('./recent.js').Recent[]} recent
+ * @param {Message[]} stored
+ * @returns {Message[]}
+ */
+function pastMessages(device, recent, stored) {
+  const kept = new Map(stored.map((message) => [message.topic, message]));
+  const isState = (/** @type {string} */ topic) => /^\$devices\/[^/]+\/state(\/|$)/.test(topic);
+  const readings = recent
+    .filter((message) => message.direction === 'in' && message.topic && !message.rejection && isWhole(message))
+    .map(({ topic, payload, at }) => ({ topic: canonical(device, topic), payload, at }))
+    // A state that has been deleted since is not a current value.
+    .filter(({ topic }) => kept.has(topic) || !isState(topic));
+  const newest = new Map(readings.map((message) => [message.topic, message]));
+  const isStored = (/** @type {Message} */ it) => newest.get(it.topic) === it && kept.get(it.topic)?.payload === it.payload;
+  const all = [...readings.filter((it) => !isStored(it)), ...stored.map((message) => ({ ...message, retain: true }))];
+  return all.sort((one, other) => Date.parse(one.at) - Date.parse(other.at));
+}
+
+/**
+ * @param {Device} device
+ * @param {import('./recent.js').RecentList} recent
  * @param {AbortSignal} signal
  */
-export async function lastValues(device, signal) {
+export async function lastValues(device, recent, signal) {
   const [own, spaceId] = [`$devices/${device.id}/`, device.registryId];
   const [stored, moreFilters] = await Promise.all([
     get('/rookery/v1/messages', { spaceId, publisherId: device.id, pageSize: TOPICS_MAX }, signal),
     customTopics(device, signal),
+    recent.loaded,
   ]);
   /** @type {Map<string, Readings>} */
   const topics = new Map();
@@ -165,14 +202,17 @@ export async function lastValues(device, signal) {
       new Map(moving.flatMap(([topic, it]) => [...it.courses].map(([path, all]) => [called(topic, path), all]))),
     );
   };
-  for (const message of stored.messages) take({ ...message, retain: true });
+  pastMessages(device, recent.messages, stored.messages).forEach(take);
   draw();
   const drawing = setInterval(() => isPressing() || draw(), DRAWN_EVERY_MS);
   signal.addEventListener('abort', () => clearInterval(drawing));
   const query = { spaceId, filter: `${own}#`, moreFilters, publisherId: device.id };
   keepFollowing('/rookery/v1/messages:follow', query, signal, {
     begin: () => trouble.replaceChildren(),
-    take: (/** @type {{message?: Message}[]} */ answers) => answers.forEach(({ message }) => message && take(message)),
+    take: (/** @type {{message?: Message}[]} */ answers) => {
+      answers.forEach(({ message }) => message && take(message));
+      if (answers.some(({ message }) => message && !message.retain)) recent.expire();
+    },
     fail: (/** @type {Error} */ error) => fill(trouble, failure(error)),
   });
   const head = make('header.head', make('h2', t('values')), filter);

@@ -58,12 +58,12 @@ export function messageDetails(message) {
     body.classList.toggle('hex', key === 'hex');
   };
   choose(first);
-  const { userProperties = [] } = message;
+  const { userProperties = [], payloadBytes = data.length } = message;
   return make(
     'div.message',
     segments({ label: t('payload.form'), options, value: first, onchange: choose }),
     body,
-    data.length > SHOWN_BYTES && make('p.hint', t('payload.cut', { size: bytes(data.length) })),
+    payloadBytes > shown.length && make('p.hint', t('payload.cut', { size: bytes(payloadBytes) })),
     facts(
       [
         [t('topic'), message.topic && make('code', visibleTopic(message.topic))],
@@ -71,7 +71,7 @@ export function messageDetails(message) {
         [t('publisher'), message.publisherName || (message.publisherId && nameText(message.publisherId))],
         ['Client ID', message.clientId],
         [t(message.retain ? 'message.published' : 'message.received'), message.at && exact(message.at)],
-        [t('message.size'), bytes(data.length)],
+        [t('message.size'), bytes(payloadBytes)],
         ['QoS', message.qos?.toString()],
         [t('message.retained'), message.retain && t('yes')],
         [t('message.content_type'), message.contentType],

@@ -44,7 +44,8 @@ export class Readings {
   /** @param {Message} message */
   take(message) {
     // A view that begins anew sends again what is stored.
-    if (message.retain && message.payload === this.message?.payload && message.at <= this.message.at) return;
+    const ageMs = Date.parse(this.message?.at) - Date.parse(message.at);
+    if (message.retain && (ageMs > 0 || (ageMs === 0 && message.payload === this.message.payload))) return;
     [this.message, this.before, this.values] = [message, this.values, new Map()];
     this.count += 1;
     for (const [path, value] of [...valuesOf(message.payload)].slice(0, FIELDS_MAX)) {
