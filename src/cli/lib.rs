@@ -67,6 +67,7 @@ use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use rookery_engine::store::Formats;
 
+pub use self::commands::recent::timeline as recent_timeline;
 use self::arguments::ClientArguments;
 use self::arguments::admin::{LoginArguments, OperationCommand, TokenCommand};
 use self::arguments::alarm::AlarmCommand;

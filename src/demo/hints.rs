@@ -113,6 +113,8 @@ pub fn for_single_node(site: &DemoSite, fleet: &DemoFleet, update: &FirmwareRoll
          \n  # make the sprinkler wake every 5 s; its twin is in sync once it has applied the config\n  \
          {rookery} twin set sprinkler '{{\"interval\": 5}}' {node}\n  \
          {rookery} twin get sprinkler {node}\n\
+         \n  # see what the sprinkler last sent and was sent, even while it sleeps\n  \
+         {rookery} device messages sprinkler {node}\n\
          \n  # update the lamps in three waves, and follow the progress here or in the console\n  \
          {rookery} rollout start -f {rollout_file} {node}\n  \
          {rookery} rollout get {rollout} --registry-name greenhouse --wait 2m {node}\n\

@@ -6,9 +6,10 @@
 //!
 //! Reading order: [`single`] and [`cluster`] start the nodes, which clients reach through [`site`]. [`fleet`] creates
 //! the first devices, and [`tour`] runs the steps: [`story`] exchanges messages, an output forwards one to the
-//! [`webhook`], an [`alarm`] is raised and cleared, [`sleeper`] reaches a sleeping device, and [`rollout`] updates
-//! firmware in waves. Afterwards, [`hints`] has commands for the user, and [`life`] runs a larger fleet, in which the
-//! device of [`silence`] stops publishing. [`device`] is the simulated firmware.
+//! [`webhook`], an [`alarm`] is raised and cleared, [`recent`] lists an offline device's messages, [`sleeper`] reaches
+//! a sleeping device, and [`rollout`] updates firmware in waves. Afterwards, [`hints`] has commands for the user, and
+//! [`life`] runs a larger fleet, in which the device of [`silence`] stops publishing. [`device`] is the simulated
+//! firmware.
 
 mod alarm;
 mod cluster;
@@ -16,6 +17,7 @@ mod device;
 mod fleet;
 mod hints;
 mod life;
+mod recent;
 mod rollout;
 mod silence;
 mod single;

@@ -5,7 +5,7 @@ use super::fleet::DemoFleet;
 use super::rollout::{self, FirmwareRollout};
 use super::site::DemoSite;
 use super::webhook::Webhook;
-use super::{DemoError, alarm, sleeper, story};
+use super::{DemoError, alarm, recent, sleeper, story};
 
 /// What the steps leave for the rest of the demo.
 pub struct TourOutcome {
@@ -24,6 +24,7 @@ pub async fn run(
     story::demonstrate(site, fleet).await?;
     webhook.demonstrate().await?;
     Box::pin(alarm::demonstrate(site, fleet)).await?;
+    Box::pin(recent::demonstrate(site, fleet)).await?;
     let sprinkler = Box::pin(sleeper::demonstrate(site, fleet)).await?;
     let lamps = rollout::add_lamps(site, fleet).await?;
     let remaining_steps = Box::pin(async {

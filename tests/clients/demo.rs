@@ -127,6 +127,7 @@ fn once_ends_by_itself_after_telemetry_and_a_command() {
     assert!(text.contains(r#"{"device":"thermometer","reading":21.5}"#), "{text}");
     assert!(text.contains(r#"too-hot raised  {"celsius":36}"#), "{text}");
     assert!(text.contains(r#"too-hot cleared  {"celsius":28}"#), "{text}");
+    assert!(text.contains("/events/temperature 28 (QoS 1)"), "{text}");
     assert!(text.contains("5 of 6 lamps never received the update"), "{text}");
     assert!(text.contains("1 of 6 lamps got the previous config back"), "{text}");
     assert!(text.contains("6 of 6 lamps run 2.1"), "{text}");

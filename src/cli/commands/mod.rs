@@ -48,7 +48,7 @@ mod presence;
 mod protection;
 mod queue;
 mod rebalance;
-mod recent;
+pub(crate) mod recent;
 pub mod registry;
 mod revocation;
 mod rollout;

@@ -53,7 +53,7 @@ fn line(at: Timestamp, node: &str, text: &str) -> String {
 }
 
 /// The messages in their order, with each gap before the first message that follows it.
-fn timeline(response: &pb::ListRecentResponse) -> String {
+pub fn timeline(response: &pb::ListRecentResponse) -> String {
     let (mut gaps, mut out) = (response.gaps.iter().peekable(), String::new());
     let gap_line =
         |gap: &pb::RecentGap| line(time(gap.until), &gap.node, &format!("gap  {}", explanation(gap)));
