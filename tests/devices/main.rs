@@ -233,6 +233,21 @@ cases!(bulk_changes {
     a_command_replaces_or_names_older_rollouts,
 });
 
+cases!(recent {
+    contract,
+    only_readers_of_the_folder_and_only_devices,
+    the_setting,
+    format_11_keeps_nothing_and_the_switch_turns_nothing_on,
+    rejections,
+    floods,
+    only_what_is_written_is_listed,
+    children_have_what_their_output_publishes,
+    crashes_damage_and_restores_leave_a_gap,
+    three_nodes,
+    a_dead_device_survives_a_rolling_restart,
+    a_dead_device_survives_beside_100_000_chatty_ones,
+});
+
 cases!(large_rollouts {
     a_thousand_devices_half_asleep,
     leaders_are_killed,
