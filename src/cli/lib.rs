@@ -67,7 +67,6 @@ use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use rookery_engine::store::Formats;
 
-pub use self::commands::recent::timeline as recent_timeline;
 use self::arguments::ClientArguments;
 use self::arguments::admin::{LoginArguments, OperationCommand, TokenCommand};
 use self::arguments::alarm::AlarmCommand;
@@ -95,6 +94,7 @@ use self::arguments::trace::TraceArguments;
 use self::arguments::twin::TwinCommand;
 use self::arguments::usage::{QuotaCommand, UsageArguments};
 use self::client::Client;
+pub use self::commands::recent::timeline as recent_timeline;
 use self::commands::{CommandContext, backup, login};
 use self::contexts::selection::{self, SettingSources};
 use self::effect::CommandEffect;

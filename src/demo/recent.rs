@@ -14,6 +14,8 @@ const MESSAGES: &str = "rookery.messages.v1.MessageService";
 pub async fn demonstrate(site: &DemoSite, fleet: &DemoFleet) -> Result<(), DemoError> {
     let answer = site.api()?.call(MESSAGES, "ListRecent", json!({ "device_id": fleet.thermometer })).await?;
     let response = answer.transcode_to().map_err(|error| CliError::Answer(error.to_string()))?;
-    say("\nSupport: the thermometer is offline, and `rookery device messages thermometer` shows what it sent")?;
+    say(
+        "\nSupport: the thermometer is offline, and `rookery device messages thermometer` shows what it sent",
+    )?;
     recent_timeline(&response).lines().try_for_each(|line| say(&format!("  {line}")))
 }
