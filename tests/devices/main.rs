@@ -142,6 +142,18 @@ cases!(calls {
     a_retry_on_another_node_gets_the_reply,
     a_fleet_sends_long_replies_at_once,
 });
+cases!(support {
+    only_the_allowed_commands,
+    the_setting_and_the_roles_are_stored,
+    format_11_is_held,
+    a_key_belongs_to_one_request,
+    finished_calls_have_an_outcome,
+    replies_and_keys_across_an_election,
+    reads_are_merged_and_kept_apart,
+    an_audit_reader_sees_its_folders,
+    every_path_has_latency_samples,
+});
+cases!(marked_secrets { appear_only_where_the_manual_says });
 cases!(resends { nobody_gets_stuck });
 
 cases!(queues {

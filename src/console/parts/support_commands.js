@@ -8,7 +8,7 @@ import { show } from '../router.js';
 import { openDialog } from './dialog.js';
 import { choice, field, form } from './form.js';
 
-/** @typedef {string[] | undefined} Allowed Filters for the subtopics that the caller may use; `undefined` allows all. */
+/** @typedef {string[] | undefined} Allowed The caller's subtopic filters; `undefined` allows all. */
 
 /** @param {string} registryId */
 const settingsOf = (registryId) => `/rookery/v1/spaces/${encodeURIComponent(registryId)}/settings`;

@@ -219,17 +219,17 @@ class Site(QueueFleet):
         }
         return {name: request_of(method, values, overrides) for name, method in self.methods.items()}
 
-    def start(self, name, token, request):
+    def start(self, name, token, request, timeout_s=PATIENCE_S):
         """Every kind of method looks the same on the wire, so all are called as streams."""
         path = "/" + "/".join(name.rsplit(".", 1))
         metadata = [("authorization", f"Bearer {token}")]
-        return self.channel.unary_stream(path)(request, metadata=metadata, timeout=PATIENCE_S)
+        return self.channel.unary_stream(path)(request, metadata=metadata, timeout=timeout_s)
 
-    def outcome(self, name, token):
+    def outcome(self, name, token, request=None):
         """The status code, and the encoded responses."""
 
         def attempt():
-            call = self.start(name, token, self.requests[name])
+            call = self.start(name, token, request or self.requests[name])
             # A call that fails at once has only trailers.
             if name.endswith(ENDLESS_STREAMS) and call.initial_metadata():
                 call.cancel()
