@@ -319,6 +319,7 @@ impl RolloutService for RolloutApi {
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, given) = accept(request)?;
         let (catalog, name, is_dry_run) = (&self.backend.catalog, given.name.clone(), given.dry_run);
+        let registry_id = given.registry_id.clone();
         catalog.until_supported(Feature::ROLLBACKS).await.map_err(ApiError::from)?;
         catalog.catch_up(None).await.map_err(ApiError::from)?;
         let view = catalog.view();
@@ -346,6 +347,8 @@ impl RolloutService for RolloutApi {
         }
         let mut response = Response::new(answer);
         if is_dry_run {
+            // The response has the devices' previous values.
+            call.audit.read_payloads_of(&registry_id);
             response.extensions_mut().insert(DryRunResponse);
         }
         Ok(response)
