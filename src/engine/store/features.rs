@@ -40,6 +40,8 @@ pub struct Feature {
 impl Feature {
     /// `auto` and `unlimited` as an output's `queue.bytes`.
     pub const OUTPUT_SIZE_KEYWORDS: Self = Self::since(FORMAT_12, "outputs with `queue.bytes: auto`");
+    /// Outputs that send alarms to Prometheus Alertmanager.
+    pub const ALERTMANAGER_FORMAT: Self = Self::since(FORMAT_12, "outputs with `format: alertmanager`");
     /// The catalog keeps the time of the last scheduled backup.
     pub const BACKUP_RECORDS: Self = Self::since(FORMAT_12, "records of backups");
     /// The second version of alarms.

@@ -28,6 +28,7 @@ const CHECKS: &[fn(&Command) -> Option<Feature>] = &[
     of_writers,
     of_disabled_creation,
     of_roles,
+    of_alertmanager,
 ];
 
 impl CatalogHandle {
@@ -143,6 +144,12 @@ fn of_alarms(command: &Command) -> Option<Feature> {
         _ => false,
     };
     is_new.then_some(Feature::ALARM_KEYS)
+}
+
+/// The previous release cannot run an output with this format.
+fn of_alertmanager(command: &Command) -> Option<Feature> {
+    let Command::ChangeOutput(OutputChange::Put { output, .. }) = command else { return None };
+    (output.settings()["format"] == "alertmanager").then_some(Feature::ALERTMANAGER_FORMAT)
 }
 
 /// The previous release cannot decode an attributed command.

@@ -63,6 +63,8 @@ pub(crate) enum RecordFormat {
     Json,
     /// The payload alone.
     Raw,
+    /// An alarm as an alert of Prometheus Alertmanager.
+    Alertmanager,
     /// An entry of `{"messages": […]}`, as Yandex IoT Core triggers send it.
     Trigger,
     /// The record format of Yandex IoT Core's data stream exports.

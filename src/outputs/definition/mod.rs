@@ -7,11 +7,12 @@
 //! and [`alarm_key`] makes their keys.
 //! [`flaws`] detects expressions that can never work, and [`overlap`] the bridges that receive what they send.
 //! [`built_in_receive`] maps a bridge's built-in topics to the remote broker's, and [`kafka_key`] adds a default.
-//! [`queue_size`] has the default of `queue.bytes`.
+//! [`queue_size`] has the default of `queue.bytes`, and [`alertmanager`] the settings that its format implies.
 //! [`warnings`] finds the other settings that are accepted, but probably wrong.
 
 pub(crate) mod alarm;
 pub(crate) mod alarm_key;
+mod alertmanager;
 pub(crate) mod built_in_receive;
 pub(crate) mod child;
 mod flaws;
@@ -107,6 +108,9 @@ impl Definition {
             InvalidKey::new(key, error.into_inner())
         })?;
         let mut target = TargetKeys::one_of(keys.take_targets())?;
+        if keys.format == Some(RecordFormat::Alertmanager) {
+            alertmanager::fill(&mut keys, &mut target, space)?;
+        }
         if target.is_local() {
             local::check(&keys, &target, space)?;
         }

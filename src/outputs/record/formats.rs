@@ -90,6 +90,7 @@ pub(super) fn formatted(
     };
     match format {
         RecordFormat::Raw => payload.clone(),
+        RecordFormat::Alertmanager => unreachable!("`alert` writes this format"),
         // The format of Yandex IoT Core's data stream exports (U-I6).
         RecordFormat::Record => {
             let shown = text.map_or_else(|| STANDARD.encode(&payload), str::to_owned);

@@ -2,9 +2,10 @@
 //!
 //! Reading order: [`subject`] has the variables of a message, [`items`] splits it for `each`, and [`formats`] writes a
 //! record without `fields`. [`alarm`] makes the readings of an alarm rule. Decoding and all expressions of one message
-//! share one budget.
+//! share one budget. [`alert`] writes the format `alertmanager`.
 
 mod alarm;
+mod alert;
 mod formats;
 mod items;
 mod subject;
@@ -25,6 +26,7 @@ use serde_json::{Map, Value as Json};
 use smol_str::SmolStr;
 
 pub(crate) use self::alarm::AlarmReading;
+pub(crate) use self::alert::AlertmanagerAlert;
 use self::subject::RenderedMessage;
 pub(crate) use self::subject::{ReceiverProperties, device_of, user_properties};
 use crate::datum::{Datum, NotWritten};
@@ -278,6 +280,10 @@ impl Evaluation<'_> {
                 return Ok(false);
             };
             record.body = body;
+        } else if *format == RecordFormat::Alertmanager {
+            let alert = AlertmanagerAlert::of_event(self.subject.space.as_str(), self.subject.message);
+            record.body =
+                alert.ok_or_else(|| invalid("format", "alertmanager needs the event of an alarm"))?.into();
         } else if fields.is_empty() {
             let replacement = self.payload_replacement(item)?;
             is_computed = replacement.is_some();

@@ -134,6 +134,12 @@ impl HttpTarget {
         self.client.verdict(&self.request(self.method.clone(), headers, body).await?)
     }
 
+    /// Posts a JSON document that was not made from queued messages.
+    pub async fn post_json(&self, body: Bytes) -> Result<(), SendFailure> {
+        let id = hex::encode(&rand::random::<[u8; 16]>());
+        self.post(&id, HeaderMap::from_iter([(CONTENT_TYPE, JSON)]), body).await
+    }
+
     async fn send_one(&self, entry: &BatchEntry<'_>) -> Result<(), SendFailure> {
         let BatchEntry { message, record, .. } = entry;
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, JSON)]);

@@ -1,8 +1,10 @@
 //! The targets, each behind the same [`contract`]: [`http`], [`influx`], [`postgres`], `kafka`, the [`bridge`],
 //! [`child`] and [`republish`]. The last two share a [`pipeline`]. [`child_publisher`] publishes as a child, and
 //! [`merge`] keeps its earlier values. [`alarm`] changes the alarms of devices. [`oauth`] fetches access tokens.
+//! [`alertmanager`] is a webhook that also resends the active alarms.
 
 mod alarm;
+mod alertmanager;
 mod bridge;
 mod child;
 mod child_publisher;
@@ -27,6 +29,7 @@ use rookery_engine::domain::output::Output;
 
 use self::contract::OutputTarget;
 use crate::definition::Definition;
+use crate::definition::keys::RecordFormat;
 use crate::definition::target::TargetKeys;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
@@ -72,7 +75,20 @@ pub(crate) fn open_with(
     let dialer = TargetDialer { tls, ..host.egress.dialer(output.is_trusted) };
     let target: Box<dyn OutputTarget> = match &definition.target {
         TargetKeys::Http(keys) => {
-            Box::new(http::HttpTarget::new(&definition, keys, &secrets, &dialer).map_err(unreadable)?)
+            let http = http::HttpTarget::new(&definition, keys, &secrets, &dialer).map_err(unreadable)?;
+            if definition.format == RecordFormat::Alertmanager {
+                Box::new(alertmanager::AlertmanagerTarget {
+                    http,
+                    host: Arc::clone(host),
+                    space: output.space.clone(),
+                    health: Arc::clone(health),
+                    secrets: secrets.clone(),
+                    timeout: definition.timeout,
+                    partitions: tokio::sync::watch::Sender::new(0),
+                })
+            } else {
+                Box::new(http)
+            }
         }
         TargetKeys::Influx(keys) => {
             Box::new(influx::InfluxTarget::new(keys, &secrets, &dialer).map_err(unreadable)?)
