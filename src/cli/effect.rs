@@ -67,13 +67,19 @@ impl CliCommand {
             | Self::Refused(_)
             | Self::Usage(_)
             | Self::Trace(_)
-            | Self::Alarm(AlarmCommand::List(_))
+            | Self::Alarm(AlarmCommand::List(_) | AlarmCommand::Mutes(_))
             | Self::Backup(BackupCommand::Create(_))
             | Self::Certificate(AllCertificatesCommand::List { .. })
             | Self::Operation(OperationCommand::Get { .. })
             | Self::Group(GroupCommand::List { .. } | GroupCommand::Show { .. })
             | Self::Space(SpaceCommand::List(_) | SpaceCommand::Routes { .. }) => Reads,
-            Self::Apply(_) | Self::Alarm(AlarmCommand::Ack(_) | AlarmCommand::Clear(_)) => AsksItself,
+            Self::Apply(_)
+            | Self::Alarm(
+                AlarmCommand::Ack(_)
+                | AlarmCommand::Clear(_)
+                | AlarmCommand::Mute(_)
+                | AlarmCommand::Unmute(_),
+            ) => AsksItself,
             Self::Registry(command) => registry(command),
             Self::Device(command) => device(command),
             Self::Broker(command) => broker(command),

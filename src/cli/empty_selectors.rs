@@ -5,10 +5,13 @@
 use clap::{ArgMatches, Command};
 
 /// Each command with the clap IDs of its selectors.
-const SELECTORS: [(&str, &[&str]); 30] = [
-    ("alarm ack", &["registry_id"]),
-    ("alarm clear", &["registry_id"]),
-    ("alarm list", &["registry_id", "device", "name"]),
+const SELECTORS: [(&str, &[&str]); 33] = [
+    ("alarm ack", &["registry_id", "name", "key", "search"]),
+    ("alarm clear", &["registry_id", "name", "key", "search"]),
+    ("alarm list", &["registry_id", "device", "name", "search"]),
+    ("alarm mute", &["registry_id", "name", "condition"]),
+    ("alarm mutes", &["registry_id", "device"]),
+    ("alarm unmute", &["registry_id", "name", "condition"]),
     ("audit", &["subject", "resource", "request_id"]),
     ("authenticator create", &["username_prefix"]),
     ("certificate list", &["registry_id"]),

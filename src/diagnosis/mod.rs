@@ -9,7 +9,7 @@
 //! device's rollouts. [`reports`] says when a device last published, and whether it is silent. [`denial`] names the
 //! topic rule that withholds a topic. [`gateways`] has the advice for devices behind gateways, and
 //! [`system_topics`] that for subscribers of `$SYS`. [`anonymous`] explains the effects of anonymous access.
-//! [`alarms`] names the active alarms.
+//! [`alarms`] names the active alarms and the mutes.
 
 pub mod alarms;
 pub mod anonymous;

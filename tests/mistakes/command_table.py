@@ -9,7 +9,7 @@ import node_mistakes
 # Commands that only read, only add, or have a command that undoes them. The key is the parent command.
 HARMLESS = {
     "": "audit completion demo doctor login logout ready refused status top trace usage",
-    "alarm": "list",
+    "alarm": "list mutes",
     "authenticator": "create get list test",
     "broker": "create get list logs why",
     "broker certificate": "add list",
@@ -65,6 +65,8 @@ RESOURCES = {
     "message delete": "{broker} --topic #",
     "alarm ack": "leak {device}",
     "alarm clear": "leak --all --registry-id {registry_id}",
+    "alarm mute": "{device} --for 1h",
+    "alarm unmute": "{device}",
     "output pause": "archive --registry-id {registry_id}",
     "output skip": "archive --registry-id {registry_id}",
     "output dead delete": "archive --registry-id {registry_id}",

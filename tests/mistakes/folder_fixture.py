@@ -77,7 +77,7 @@ class Folder:
     def state(self):
         lines = ["export --only-folder {folder}", "registry yds-export list plant", "message list bus"]
         lines += ["queue peek {session}", "command list pump", "issuer get {folder}", "authenticator get {folder}"]
-        lines += ["alarm list --registry plant"]
+        lines += ["alarm list --registry plant", "alarm mutes --registry plant"]
         state = {line: self.run(line.format(**self.values)) for line in lines}
         return state | {
             "config": self.run("twin get pump")["config"],

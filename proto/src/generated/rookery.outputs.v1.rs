@@ -38,7 +38,7 @@ pub struct Output {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The record format if there are no `fields`: `json`, `raw`, `trigger` or `record`.
+    /// The record format if there are no `fields`: `json`, `raw`, `alertmanager`, `trigger` or `record`.
     #[prost(string, tag = "8")]
     pub format: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "9")]

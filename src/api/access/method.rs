@@ -152,11 +152,11 @@ impl Method {
                 "rookery.admin.v1.SessionService"
                 | "rookery.admin.v1.GroupService"
                 | "rookery.admin.v1.QueueService"
-                | "rookery.devices.v1.AlarmService"
                 | "rookery.outputs.v1.OutputService",
                 "List",
             )
             | ("rookery.fleet.v1.StatusService", "ListDevices" | "GetDeviceCounts" | "ListWarnings")
+            | ("rookery.devices.v1.AlarmService", "List" | "ListMutes" | "Watch")
             | ("rookery.fleet.v1.HistoryService", _)
             | ("rookery.messages.v1.MessageService", "Trace")
             | ("rookery.devices.v1.CredentialService", "ListCertificates") => FolderScope::Filtered,

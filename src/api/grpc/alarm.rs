@@ -1,18 +1,25 @@
 //! `rookery.devices.v1.AlarmService`.
 
+use std::sync::Arc;
+
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{AlarmAction, AlarmFilter, Catalog, ListedAlarm, ManualAlarmChange};
+use rookery_engine::domain::alarm::{AlarmId, AlarmMute, AlarmSeverity, AlarmState};
+use rookery_engine::domain::catalog::{AlarmAction, AlarmMuteChange, ChangedAlarm, ManualAlarmChange};
 use rookery_engine::domain::id::{DeviceId, RegistryId};
-use rookery_engine::domain::output::Output;
-use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::domain::token::{ApiAction, ApiToken};
+use rookery_engine::domain::token::ApiToken;
 use rookery_proto::rookery::devices::v1::{self as pb, alarm_service_server::AlarmService};
 use smol_str::SmolStr;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking};
-use crate::api::convert::timestamp;
+use super::alarm_listing::AlarmListing;
+use super::alarm_watch::{self, AlarmWatchItem};
+use super::call::{Backend, Call, accept, run_blocking};
 use crate::api::error::ApiError;
+use crate::api::output_reports::refresh_alarm_problems;
+use crate::api::validate::FieldViolation;
+
+type ChangeResult = Result<Response<pb::ChangeAlarmsResponse>, Status>;
 
 pub struct AlarmApi {
     backend: Backend,
@@ -27,19 +34,75 @@ impl AlarmApi {
         &self,
         request: Request<pb::AlarmSelection>,
         action: fn(&ApiToken) -> AlarmAction,
-    ) -> Result<Response<pb::ChangeAlarmsResponse>, Status> {
+    ) -> ChangeResult {
         let (call, selection) = accept(request)?;
         let change = ManualAlarmChange {
+            ids: alarm_ids(&selection).map_err(ApiError::from)?,
             registry: RegistryId::new(&selection.registry_id),
             name: selection.name.into(),
-            devices: selection.device_ids.iter().map(|id| DeviceId::new(id.as_str())).collect(),
-            ids: Vec::new(),
+            devices: device_ids(&selection.device_ids),
             action: action(&call.caller.token),
             at: clock::now(),
         };
         let changed = self.backend.catalog_for(&call).change_alarms(change).await.map_err(ApiError::from)?;
-        Ok(Response::new(pb::ChangeAlarmsResponse { changed: changed.len() as u64 }))
+        Ok(self.record(&call, &changed, None).await)
     }
+
+    async fn change_mutes(&self, call: &Call, change: AlarmMuteChange) -> ChangeResult {
+        let mute = change.mute.clone();
+        let changed =
+            self.backend.catalog_for(call).change_alarm_mutes(change).await.map_err(ApiError::from)?;
+        Ok(self.record(call, &changed, mute.as_ref()).await)
+    }
+
+    /// Writes an audit record for each change.
+    async fn record(
+        &self,
+        call: &Call,
+        changed: &[ChangedAlarm],
+        mute: Option<&AlarmMute>,
+    ) -> Response<pb::ChangeAlarmsResponse> {
+        let records = changed.iter().map(|it| (SmolStr::new(it.device.as_str()), detail(it, mute))).collect();
+        call.audit.record_changes(self.backend.catalog.view(), records).await;
+        Response::new(pb::ChangeAlarmsResponse { changed: changed.len() as u64 })
+    }
+}
+
+/// Text that a device or a person chose is quoted, so that it cannot pass for another pair.
+fn detail(changed: &ChangedAlarm, mute: Option<&AlarmMute>) -> String {
+    let pairs = [
+        Some(format!("alarm={}", if changed.name.is_empty() { "*" } else { changed.name.as_str() })),
+        (!changed.key.is_empty()).then(|| format!("key={:?}", changed.key.as_str())),
+        mute.map(|it| format!("end={}", it.end.rfc3339())),
+        mute.filter(|it| !it.comment.is_empty()).map(|it| format!("comment={:?}", it.comment.as_str())),
+    ];
+    pairs.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+fn device_ids(ids: &[String]) -> Vec<DeviceId> {
+    ids.iter().map(|id| DeviceId::new(id.as_str())).collect()
+}
+
+fn alarm_ids(selection: &pb::AlarmSelection) -> Result<Vec<AlarmId>, FieldViolation> {
+    if selection.ids.is_empty() == selection.device_ids.is_empty() {
+        return Err(FieldViolation::new("ids", "either this or device_ids must be given, but not both"));
+    }
+    let parse = |(index, id): (usize, &String)| {
+        AlarmId::parse(id)
+            .ok_or_else(|| FieldViolation::new(format!("ids[{index}]"), "must be the ID of an alarm"))
+    };
+    selection.ids.iter().enumerate().map(parse).collect()
+}
+
+/// `None` for an empty text. An unknown value is an error, because an empty list would mean that all is well.
+fn choice<T>(
+    field: &str,
+    text: &str,
+    parse: fn(&str) -> Option<T>,
+    rule: &str,
+) -> Result<Option<T>, ApiError> {
+    let invalid = || FieldViolation::new(field, format!("must be {rule} (got {text:?})"));
+    Ok((!text.is_empty()).then(|| parse(text).ok_or_else(invalid)).transpose()?)
 }
 
 /// The person who has logged in, or else the token's name or ID.
@@ -53,120 +116,96 @@ fn caller_name(token: &ApiToken) -> SmolStr {
         .into()
 }
 
-/// The alarms that one caller has selected.
-struct AlarmListing<'a> {
-    catalog: &'a Catalog,
-    token: &'a ApiToken,
-    filter: AlarmFilter,
-}
-
-impl<'a> AlarmListing<'a> {
-    /// A wrong ID is an error, because an empty list would mean that all is well.
-    fn new(
-        catalog: &'a Catalog,
-        token: &'a ApiToken,
-        request: &pb::ListAlarmsRequest,
-    ) -> Result<Self, ApiError> {
-        let mut filter = AlarmFilter {
-            name: (!request.name.is_empty()).then(|| request.name.as_str().into()),
-            includes_pending: request.include_pending,
-            ..AlarmFilter::default()
-        };
-        if !request.registry_id.is_empty() {
-            filter.registry = Some(catalog.require_registry(&request.registry_id)?.id.clone());
-        }
-        if !request.device_id.is_empty() {
-            filter.device = Some(catalog.require_device(&request.device_id)?.id.clone());
-        }
-        Ok(Self { catalog, token, filter })
-    }
-
-    fn allows(&self, action: ApiAction, registry: &RegistryId) -> bool {
-        let registry = self.catalog.registry(registry.as_str());
-        registry.is_some_and(|it| self.token.allows_in(&it.attributes.folder_id, action))
-    }
-
-    fn selects(&self, registry: &RegistryId, name: &str) -> bool {
-        self.filter.registry.as_ref().is_none_or(|only| only == registry)
-            && self.filter.name.as_ref().is_none_or(|only| only.as_str() == name)
-            && self.allows(ApiAction::Read, registry)
-    }
-
-    /// Adds the counts of the rules, so the cost does not depend on the number of alarms.
-    fn count_active(&self) -> usize {
-        if let Some(device) = self.filter.device.as_ref().and_then(|id| self.catalog.device(id.as_str())) {
-            let active = self.catalog.active_alarms_of(device);
-            return active.filter(|it| self.selects(&device.registry_id, it.name)).count();
-        }
-        let is_selected = |rule: &Output| match &rule.space {
-            SpaceId::Registry(registry) => self.selects(registry, &rule.name),
-            SpaceId::Broker(_) => false,
-        };
-        self.catalog.outputs().filter(|it| is_selected(it)).map(|it| self.catalog.active_alarms(it)).sum()
-    }
-
-    fn page(&self, size: i64, token: &str) -> Result<pb::ListAlarmsResponse, ApiError> {
-        let is_visible = |registry: &RegistryId| self.allows(ApiAction::Read, registry);
-        let page = self.catalog.list_alarms(&self.filter, is_visible, size, token)?;
-        Ok(pb::ListAlarmsResponse {
-            alarms: page.alarms.iter().map(|it| self.to_pb(it)).collect(),
-            next_page_token: page.next_page_token,
-            active: self.count_active() as u64,
-        })
-    }
-
-    fn to_pb(&self, listed: &ListedAlarm<'_>) -> pb::Alarm {
-        let (device, alarm) = (listed.device, listed.alarm);
-        let is_reader = self.allows(ApiAction::ReadMessages, &device.registry_id);
-        pb::Alarm {
-            registry_id: device.registry_id.to_string(),
-            device_id: device.id.to_string(),
-            device_name: device.name.to_string(),
-            name: listed.name.to_owned(),
-            state: alarm.state().as_str().to_owned(),
-            severity: listed.severity.as_str().to_owned(),
-            start_time: alarm.start_time().map(timestamp),
-            raised_time: alarm.raised_time().map(timestamp),
-            acknowledged_time: alarm.acknowledgement().map(|it| timestamp(it.at)),
-            acknowledged_by: alarm.acknowledgement().map(|it| it.by.to_string()).unwrap_or_default(),
-            fields: is_reader.then(|| alarm.fields_json().to_owned()),
-        }
-    }
-}
-
 impl AlarmService for AlarmApi {
+    type WatchStream = ReceiverStream<AlarmWatchItem>;
+
     async fn list(
         &self,
         request: Request<pb::ListAlarmsRequest>,
     ) -> Result<Response<pb::ListAlarmsResponse>, Status> {
         let (call, request) = accept(request)?;
-        let catalog = self.backend.catalog.view();
+        let Backend { catalog, outputs, operators, .. } = &self.backend;
+        let token = Arc::clone(&call.caller.token);
+        let mut listing = catalog.read(|it| {
+            AlarmListing::new(it, token, &request.registry_id, &request.device_id, &request.name)
+        })?;
+        let filter = &mut listing.filter;
+        filter.includes_pending = request.include_pending;
+        filter.severity =
+            choice("severity", &request.severity, AlarmSeverity::parse, "info, warning or critical")?;
+        filter.state =
+            choice("state", &request.state, AlarmState::parse, "pending, raised, acknowledged or muted")?;
+        filter.search = request.search.trim().to_owned();
+        let is_first = request.page_token.is_empty();
+        if is_first {
+            refresh_alarm_problems(outputs, &**operators).await;
+        }
+        let (catalog, outputs) = (catalog.view(), Arc::clone(outputs));
         let list = move || {
-            let listing = AlarmListing::new(&catalog, &call.caller.token, &request)?;
-            let page = listing.page(request.page_size, &request.page_token)?;
-            for alarm in page.alarms.iter().filter(|alarm| alarm.fields.is_some()) {
-                call.audit.read_payloads_of(if request.device_id.is_empty() {
-                    &alarm.registry_id
-                } else {
-                    &alarm.device_id
-                });
+            let (alarms, next_page_token) = listing.page(&catalog, request.page_size, &request.page_token)?;
+            for alarm in alarms.iter().filter(|alarm| alarm.fields.as_deref().is_some_and(|it| it != "{}")) {
+                let is_of_device = listing.filter.device.is_some();
+                call.audit.read_payloads_of(if is_of_device { &alarm.device_id } else { &alarm.registry_id });
             }
-            Ok::<_, ApiError>(page)
+            let counts = listing.counts(&catalog);
+            Ok::<_, ApiError>(pb::ListAlarmsResponse {
+                alarms,
+                next_page_token,
+                active: counts.critical + counts.warning + counts.info,
+                counts: is_first.then_some(counts),
+                problems: if is_first { listing.problems(&catalog, &outputs) } else { Vec::new() },
+            })
         };
         Ok(Response::new(run_blocking(list).await??))
     }
 
-    async fn acknowledge(
+    async fn watch(
         &self,
-        request: Request<pb::AlarmSelection>,
-    ) -> Result<Response<pb::ChangeAlarmsResponse>, Status> {
+        request: Request<pb::WatchAlarmsRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (call, request) = accept(request)?;
+        Ok(Response::new(ReceiverStream::new(alarm_watch::start(&self.backend, &call, &request).await?)))
+    }
+
+    async fn acknowledge(&self, request: Request<pb::AlarmSelection>) -> ChangeResult {
         self.change(request, |token| AlarmAction::Acknowledge { by: caller_name(token) }).await
     }
 
-    async fn clear(
-        &self,
-        request: Request<pb::AlarmSelection>,
-    ) -> Result<Response<pb::ChangeAlarmsResponse>, Status> {
+    async fn clear(&self, request: Request<pb::AlarmSelection>) -> ChangeResult {
         self.change(request, |_| AlarmAction::Clear).await
+    }
+
+    async fn mute(&self, request: Request<pb::MuteAlarmsRequest>) -> ChangeResult {
+        let (call, request) = accept(request)?;
+        let at = clock::now();
+        let mute = AlarmMute {
+            end: at.plus_seconds(request.duration_s.unsigned_abs()),
+            muted_by: caller_name(&call.caller.token),
+            comment: request.comment.into(),
+        };
+        let (registry, devices) = (RegistryId::new(&request.registry_id), device_ids(&request.device_ids));
+        let change = AlarmMuteChange { registry, name: request.name.into(), devices, mute: Some(mute), at };
+        self.change_mutes(&call, change).await
+    }
+
+    async fn unmute(&self, request: Request<pb::UnmuteAlarmsRequest>) -> ChangeResult {
+        let (call, request) = accept(request)?;
+        let (registry, devices) = (RegistryId::new(&request.registry_id), device_ids(&request.device_ids));
+        let change =
+            AlarmMuteChange { registry, name: request.name.into(), devices, mute: None, at: clock::now() };
+        self.change_mutes(&call, change).await
+    }
+
+    async fn list_mutes(
+        &self,
+        request: Request<pb::ListAlarmMutesRequest>,
+    ) -> Result<Response<pb::ListAlarmMutesResponse>, Status> {
+        let (call, request) = accept(request)?;
+        let catalog = self.backend.catalog.view();
+        let list = move || {
+            AlarmListing::new(&catalog, call.caller.token, &request.registry_id, &request.device_id, "")?
+                .mutes(&catalog, request.page_size, &request.page_token)
+        };
+        Ok(Response::new(run_blocking(list).await??))
     }
 }

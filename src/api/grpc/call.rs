@@ -23,7 +23,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::api::access::decision::denied;
-use crate::api::access::{CalledMethod, Caller, hash_secret};
+use crate::api::access::{CalledMethod, Caller, check_not_expired, hash_secret};
 use crate::api::audit::{AffectedResource, Auditor};
 use crate::api::call_audit::CallAudit;
 use crate::api::consistency::deadline;
@@ -215,6 +215,16 @@ impl Backend {
     /// Returns a catalog handle whose writes wait for a leader until the caller's timeout.
     pub fn catalog_for(&self, call: &Call) -> CatalogHandle {
         self.catalog.waiting(call.timeout)
+    }
+
+    /// Checks that the token of a running stream is still valid.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED.
+    pub fn check_token(&self, token: &ApiToken) -> Result<(), Status> {
+        check_not_expired(token)?;
+        let exists = self.catalog.read(|catalog| catalog.token(&token.id).is_some());
+        if exists { Ok(()) } else { Err(Status::unauthenticated("authorization: the token was revoked")) }
     }
 
     /// Lets a call wait, on the account of the registry or broker that it concerns, or else of its token.

@@ -15,7 +15,6 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::call::{Backend, Call};
-use crate::api::access::check_not_expired;
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::ask_all;
@@ -99,7 +98,7 @@ impl TracePoller {
         let (mut heartbeat_at, mut silent_nodes) = (started, Vec::new());
         while clock::monotonic() < started + duration && !sender.is_closed() {
             let response = self.poll().await;
-            if self.check_token().is_err() {
+            if self.backend.check_token(&self.token).is_err() {
                 break;
             }
             let has_news =
@@ -119,13 +118,11 @@ impl TracePoller {
         self.question.is_last = true;
         let response = self.poll().await;
         // The trace has ended on the nodes, whether or not the caller reads this.
-        let _ = timeout(LAST_RESPONSE_WAIT, sender.send(self.check_token().map(|()| response))).await;
-    }
-
-    fn check_token(&self) -> Result<(), Status> {
-        check_not_expired(&self.token)?;
-        let exists = self.backend.catalog.read(|catalog| catalog.token(&self.token.id).is_some());
-        if exists { Ok(()) } else { Err(Status::unauthenticated("authorization: the token was revoked")) }
+        let _ = timeout(
+            LAST_RESPONSE_WAIT,
+            sender.send(self.backend.check_token(&self.token).map(|()| response)),
+        )
+        .await;
     }
 
     async fn poll(&mut self) -> pb::TraceResponse {

@@ -7,13 +7,15 @@
 //!   [`endpoint`] and [`iam_token`], which Yandex clients call first;
 //! * our additions for fleets: [`rule`], [`settings`], [`retained`], [`fleet`], [`message`], [`status`], [`output`],
 //!   [`history`]; for their devices: [`command`], [`twin`], [`authority`], [`credential`], [`identity`], [`import`],
-//!   [`rollout`], [`alarm`], [`revocation_report`], [`recent`];
+//!   [`rollout`], [`alarm`] with [`alarm_listing`] and [`alarm_watch`], [`revocation_report`], [`recent`];
 //! * for operators: [`cluster`], [`node`], [`session`], [`shared_subscription`], [`queue`], [`partition`], [`space`],
 //!   [`usage`], [`connection_log`], [`backup`], [`token`], [`login`], [`access`], [`audit`], [`health`],
 //!   [`client_trace`].
 
 pub mod access;
 pub mod alarm;
+mod alarm_listing;
+mod alarm_watch;
 pub mod audit;
 pub mod authority;
 pub mod backup;

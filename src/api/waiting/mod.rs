@@ -1,7 +1,7 @@
 //! Applies the fairness rule to requests that wait, so that no folder can lock the others out of the API.
 //!
 //! A waiting request keeps its connection open. Such connections share a [`pool`] that is smaller than the listener's
-//! limit, so requests that do not wait always find a connection. Calls, live views and traces also have a pool each.
+//! limit, so requests that do not wait always find a connection. Calls and each kind of stream also have a pool.
 //!
 //! A handler that knows that it will wait asks [`WaitingRequests::admit`] first. The layer `slow_requests` finds all
 //! others that wait, such as searches behind other searches, or publishes behind a slow device.
@@ -17,10 +17,11 @@ use tonic::Status;
 use self::pool::{PoolPlace, WaitPool};
 pub use self::pool::{WaitRefusal, Waiter, count_down};
 
-/// The maximum numbers of calls to devices, live views and traces on one node.
+/// The maximum numbers of calls to devices, live views, traces and watches of alarms on one node.
 const CALLS_MAX: u64 = 4096;
 const VIEWS_MAX: u64 = 64;
 const TRACES_MAX: u64 = 16;
+const ALARM_WATCHES_MAX: u64 = 256;
 /// One in this many API connections is kept for requests that do not wait.
 const RESERVED_PART: u64 = 4;
 
@@ -30,6 +31,7 @@ pub enum WaitKind {
     DeviceCall,
     LiveView,
     Trace,
+    AlarmWatch,
     /// Anything that holds only its connection, such as a long poll.
     Other,
 }
@@ -69,6 +71,7 @@ pub struct WaitingRequests {
     calls: Arc<WaitPool>,
     views: Arc<WaitPool>,
     traces: Arc<WaitPool>,
+    alarm_watches: Arc<WaitPool>,
 }
 
 impl WaitingRequests {
@@ -80,6 +83,7 @@ impl WaitingRequests {
             calls: WaitPool::new(CALLS_MAX, "waiting calls"),
             views: WaitPool::new(VIEWS_MAX, "live views"),
             traces: WaitPool::new(TRACES_MAX, "traces"),
+            alarm_watches: WaitPool::new(ALARM_WATCHES_MAX, "watches of alarms"),
         }
     }
 
@@ -97,6 +101,7 @@ impl WaitingRequests {
             WaitKind::DeviceCall => Some(&self.calls),
             WaitKind::LiveView => Some(&self.views),
             WaitKind::Trace => Some(&self.traces),
+            WaitKind::AlarmWatch => Some(&self.alarm_watches),
             WaitKind::Other => None,
         };
         Ok(WaitPermit {

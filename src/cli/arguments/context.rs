@@ -16,6 +16,7 @@ A protected context asks before these commands:
   Fleet files   apply, unless it only creates resources and has no --prune
   Devices       command send, twin set and twin resend with --where; rollout start, resume and cancel;
                 device delete, disable and enable with several devices
+  Alarms        alarm ack, clear, mute and unmute with several devices, --all or --where
   Registries    delete, disable, rule remove, yds-export delete, and deleting one of their passwords or
                 certificates; the same for broker namespaces
   CAs           registry authority remove, link, lock-out, clear-revocations, and revoke of several

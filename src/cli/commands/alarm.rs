@@ -1,9 +1,11 @@
-//! `rookery alarm`.
+//! `rookery alarm list`, and the lookups that all alarm commands share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::DynamicMessage;
-use rookery_engine::domain::alarm::ALARM_DEVICES_MAX;
+use rookery_engine::domain::plain_text;
+use rookery_engine::store::Feature;
+use rookery_engine::store::features::FORMAT_12;
 use rookery_proto::rookery::devices::v1 as pb;
 use rookery_proto::rookery::outputs::v1::Output;
 use rookery_proto::yandex::cloud::iot::devices::v1::Device;
@@ -11,10 +13,12 @@ use serde_json::{Value as Json, json};
 use tonic::Code;
 
 use super::CommandContext;
+use super::alarm_change::{ACKNOWLEDGE, CLEAR};
 use super::listing::Listing;
 use super::output::is_alarm_rule;
+use super::{alarm_mute, alarm_watch};
 use crate::arguments::Format;
-use crate::arguments::alarm::{AlarmCommand, ListAlarms, SelectedAlarms};
+use crate::arguments::alarm::{AlarmCommand, AlarmFilters, ListAlarms};
 use crate::arguments::target::{MaybeRegistry, Reference};
 use crate::entity::SPACES;
 use crate::error::CliError;
@@ -23,186 +27,229 @@ use crate::output::value::Value;
 use crate::output::{counted, document, note, print_object};
 use crate::resource::{DEVICE, Pages, REGISTRY, typed};
 
-const ALARMS: &str = "rookery.devices.v1.AlarmService";
+pub(super) const ALARMS: &str = "rookery.devices.v1.AlarmService";
+
+/// An older server would ignore the filters, and select all alarms.
+const FILTERS: Feature = Feature::since(FORMAT_12, "--severity, --state and --search");
 
 const COLUMNS: &[Column] = &[
     NAME.whole(),
     Column::new("DEVICE", "device_name").whole(),
+    Column::new("KEY", "key").only_if(|row| !row.text("key").is_empty()),
     Column::new("STATE", "state"),
     Column::new("SEVERITY", "severity"),
     Column::new("RAISED AT", "raised_time").place(1),
     Column::new("ACKNOWLEDGED BY", "acknowledged_by").place(3),
     Column::new("FIELDS", "fields").place(2),
-    Column::new("DEVICE ID", "device_id").whole().place(4),
+    Column::new("DEVICE ID", "device_id").whole().place(5),
+    Column::new("LABELS", "labels").place(4).only_if(|row| !row.text("labels").is_empty()),
 ];
 
-/// A change that a person makes to alarms.
-#[derive(Clone, Copy)]
-struct AlarmVerb {
-    method: &'static str,
-    word: &'static str,
-    /// The state that an alarm needs for the change.
-    state: &'static str,
-}
-
-const ACKNOWLEDGE: AlarmVerb = AlarmVerb { method: "Acknowledge", word: "acknowledge", state: "raised" };
-const CLEAR: AlarmVerb = AlarmVerb { method: "Clear", word: "clear", state: "active" };
+/// Device IDs by registry ID.
+pub(super) type DevicesByRegistry = BTreeMap<String, BTreeSet<String>>;
 
 impl CommandContext {
     pub async fn alarm(&mut self, command: &AlarmCommand) -> Result<(), CliError> {
-        let (verb, selected) = match command {
-            AlarmCommand::List(arguments) => return self.list_alarms(arguments).await,
-            AlarmCommand::Ack(selected) => (ACKNOWLEDGE, selected),
-            AlarmCommand::Clear(selected) => (CLEAR, selected),
-        };
-        let registry = self.given_registry(&selected.registry).await?;
-        let changed = if selected.all {
-            self.change_all_alarms(verb, &selected.name, registry.as_deref()).await?
-        } else {
-            self.change_alarms_of_devices(verb, selected, registry.as_deref()).await?
+        let changed = match command {
+            AlarmCommand::List(arguments) => return Box::pin(list(self, arguments)).await,
+            AlarmCommand::Mutes(arguments) => return Box::pin(alarm_mute::list(self, arguments)).await,
+            AlarmCommand::Ack(selected) => Box::pin(ACKNOWLEDGE.run(self, selected)).await?,
+            AlarmCommand::Clear(selected) => Box::pin(CLEAR.run(self, selected)).await?,
+            AlarmCommand::Mute(arguments) => Box::pin(alarm_mute::mute(self, arguments)).await?,
+            AlarmCommand::Unmute(selected) => Box::pin(alarm_mute::unmute(self, selected)).await?,
         };
         print_object(self.format, &Value::Object(vec![("changed".to_owned(), Value::Number(changed.into()))]))
     }
+}
 
-    async fn given_registry(&mut self, registry: &MaybeRegistry) -> Result<Option<String>, CliError> {
-        match registry.reference() {
-            Some(reference) => REGISTRY.id_of(&mut self.client, &reference).await.map(Some),
-            None => Ok(None),
-        }
+/// Looks up rules and devices, within the registry that the command names, if any.
+pub(super) struct AlarmLookup<'a> {
+    pub context: &'a mut CommandContext,
+    pub registry: Option<String>,
+}
+
+impl<'a> AlarmLookup<'a> {
+    pub async fn new(context: &'a mut CommandContext, registry: &MaybeRegistry) -> Result<Self, CliError> {
+        let registry = match registry.reference() {
+            Some(reference) => Some(REGISTRY.id_of(&mut context.client, &reference).await?),
+            None => None,
+        };
+        Ok(Self { context, registry })
     }
 
-    async fn list_alarms(&mut self, arguments: &ListAlarms) -> Result<(), CliError> {
-        let registry = self.given_registry(&arguments.registry).await?;
-        let mut request = json!({ "registry_id": registry, "include_pending": arguments.pending });
-        if let Some(device) = &arguments.device {
-            request["device_id"] = json!(self.device_in(registry.as_deref(), device).await?.id);
-        }
-        if let Some(name) = &arguments.name {
-            // A misspelled name must not look as if all were well.
-            self.alarm_rules(name, registry.as_deref()).await?;
-            request["name"] = json!(name);
-        }
-        let format = self.format;
-        let listing = Listing::new(format, COLUMNS, arguments.limit.limit).with_folders("registry_id");
-        listing.print(self, alarm_pages(request), |alarm| row(alarm, format)).await
-    }
-
-    /// The alarm rules with this name. There is at least one.
-    async fn alarm_rules(&mut self, name: &str, registry: Option<&str>) -> Result<Vec<Output>, CliError> {
-        let mut rules = self.outputs_named(registry.unwrap_or_default(), name).await?;
-        rules.retain(|output| output.name == name && is_alarm_rule(output));
-        if rules.is_empty() {
-            return Err(CliError::NotDone(format!(
-                "there is no alarm rule {name:?}; see `rookery output list`"
-            )));
-        }
+    /// The alarm rules with this name, or all of them.
+    pub async fn rules(&mut self, name: Option<&str>) -> Result<Vec<Output>, CliError> {
+        let registry = self.registry.as_deref().unwrap_or_default();
+        let mut rules = self.context.outputs_named(registry, name.unwrap_or_default()).await?;
+        rules.retain(|output| name.is_none_or(|name| output.name == name) && is_alarm_rule(output));
         Ok(rules)
     }
 
-    /// Finds a device by ID or name. A registry tells apart devices with the same name.
-    async fn device_in(&mut self, registry: Option<&str>, text: &str) -> Result<Device, CliError> {
-        let Some(registry) = registry else {
-            return typed(&DEVICE.find(&mut self.client, &Reference::Either(text.to_owned())).await?);
+    /// Fails unless each of these registries has the rule, so that no change is left half done.
+    pub async fn require_rule_in(&mut self, name: &str, devices: &DevicesByRegistry) -> Result<(), CliError> {
+        let rules = self.rules(Some(name)).await?;
+        let has_rule = |registry: &String| rules.iter().any(|rule| rule.space_id == *registry);
+        if devices.keys().all(has_rule) { Ok(()) } else { Err(no_rule(Some(name))) }
+    }
+
+    /// The one registry that has the rule with this name, or any rule.
+    pub async fn only_registry(&mut self, name: Option<&str>) -> Result<String, CliError> {
+        let mut rules = self.rules(name).await?;
+        if rules.is_empty() {
+            // Devices can be muted before their registry gets its first rule.
+            return self.registry.clone().filter(|_| name.is_none()).ok_or_else(|| no_rule(name));
+        }
+        let mut seen = BTreeSet::new();
+        rules.retain(|rule| seen.insert(rule.space_id.clone()));
+        match self.context.only_output(rules, "--registry-name").await {
+            Err(CliError::NotDone(_)) if name.is_none() => {
+                Err(CliError::NotDone("several registries have alarm rules: add --registry-name".to_owned()))
+            }
+            rule => Ok(rule?.space_id),
+        }
+    }
+
+    /// Asks before a change of `devices` devices of a registry. `action` precedes their number.
+    pub async fn approve(&mut self, action: &str, devices: usize, registry: &str) -> Result<(), CliError> {
+        if !self.context.needs_approval() {
+            return Ok(());
+        }
+        let owner = self.context.client.describe(SPACES, registry).await?;
+        self.context.approve(&format!("{action} {} in {owner}", counted(devices as u64, "device"))).await
+    }
+
+    /// Finds a device by ID or name. A registry distinguishes devices with the same name.
+    pub async fn device(&mut self, text: &str) -> Result<Device, CliError> {
+        let client = &mut self.context.client;
+        let Some(registry) = &self.registry else {
+            return typed(&DEVICE.find(client, &Reference::Either(text.to_owned())).await?);
         };
         let by_name = json!({ "registry_id": registry, "device_name": text });
         for (method, request) in [("Get", DEVICE.by_id(text)), ("GetByName", by_name)] {
-            let device: Device = match self.client.call(DEVICE.service, method, request).await {
+            let device: Device = match client.call(DEVICE.service, method, request).await {
                 Err(CliError::Refused { code: Code::NotFound | Code::InvalidArgument, .. }) => continue,
                 answer => typed(&answer?)?,
             };
-            if device.registry_id == registry {
+            if device.registry_id == *registry {
                 return Ok(device);
             }
         }
         Err(CliError::NotDone(format!("the registry has no device {text:?}")))
     }
 
-    async fn change_alarms_of_devices(
+    /// Adds devices, given by ID or name, to `found`.
+    pub async fn add_devices(
         &mut self,
-        verb: AlarmVerb,
-        SelectedAlarms { name, devices, .. }: &SelectedAlarms,
-        registry: Option<&str>,
-    ) -> Result<u64, CliError> {
-        let mut by_registry: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for text in devices {
-            let device = self.device_in(registry, text).await?;
-            by_registry.entry(device.registry_id).or_default().insert(device.id);
+        texts: &[String],
+        found: &mut DevicesByRegistry,
+    ) -> Result<(), CliError> {
+        for text in texts {
+            let device = self.device(text).await?;
+            found.entry(device.registry_id).or_default().insert(device.id);
         }
-        if by_registry.len() > 1 {
-            // One registry without the rule must not leave the change half done.
-            for registry in by_registry.keys() {
-                self.alarm_rules(name, Some(registry)).await?;
-            }
-        }
-        let all: Vec<_> = by_registry.values().flatten().cloned().collect();
-        self.approve_for_devices(&format!("{} the alarm {name:?} of", verb.word), &all).await?;
-        let mut changed = 0;
-        for (registry, ids) in by_registry {
-            let ids: Vec<_> = ids.into_iter().collect();
-            for ids in ids.chunks(ALARM_DEVICES_MAX) {
-                changed += self.change_alarms(verb, name, &registry, ids).await?;
-            }
-        }
-        if let unchanged @ 1.. = (all.len() as u64).saturating_sub(changed) {
-            note(&format!("note: {} had no {} alarm {name:?}", counted(unchanged, "device"), verb.state));
-        }
-        Ok(changed)
+        Ok(())
     }
 
-    /// Changes the alarms page by page, so that the number of alarms does not matter.
-    async fn change_all_alarms(
-        &mut self,
-        verb: AlarmVerb,
-        name: &str,
-        registry: Option<&str>,
-    ) -> Result<u64, CliError> {
-        let rules = self.alarm_rules(name, registry).await?;
-        let rule = self.only_output(rules, "--registry-name").await?;
-        if self.needs_approval() {
-            let active = rule.status.as_ref().and_then(|status| status.active_alarms).unwrap_or_default();
-            let (devices, owner) =
-                (counted(active, "device"), self.client.describe(SPACES, &rule.space_id).await?);
-            self.approve(&format!("{} the alarm {name:?} of {devices} in {owner}", verb.word)).await?;
+    /// A request with the registry, and the device if there is one.
+    pub async fn request(&mut self, device: Option<&str>) -> Result<Json, CliError> {
+        let mut request = json!({ "registry_id": self.registry });
+        if let Some(device) = device {
+            request["device_id"] = json!(self.device(device).await?.id);
         }
-        let (mut pages, mut changed) =
-            (alarm_pages(json!({ "registry_id": rule.space_id, "name": name })), 0);
-        while let Some(page) = pages.next(&mut self.client, ALARM_DEVICES_MAX as u32).await? {
-            let ids = page.iter().map(|alarm| typed::<pb::Alarm>(alarm).map(|it| it.device_id));
-            let ids = ids.collect::<Result<Vec<_>, _>>()?;
-            if !ids.is_empty() {
-                changed += self.change_alarms(verb, name, &rule.space_id, &ids).await?;
-            }
-        }
-        Ok(changed)
+        Ok(request)
     }
 
-    async fn change_alarms(
-        &mut self,
-        verb: AlarmVerb,
-        name: &str,
-        registry: &str,
-        devices: &[String],
-    ) -> Result<u64, CliError> {
-        let request = json!({ "registry_id": registry, "name": name, "device_ids": devices });
-        Ok(typed::<pb::ChangeAlarmsResponse>(&self.client.call(ALARMS, verb.method, request).await?)?.changed)
+    /// Adds the filters to a request for the list.
+    pub async fn filter(&mut self, request: &mut Json, filters: &AlarmFilters) -> Result<(), CliError> {
+        for (field, value) in [("severity", &filters.severity), ("search", &filters.search)] {
+            if let Some(value) = value {
+                self.context.client.require_feature(FILTERS).await?;
+                request[field] = json!(value);
+            }
+        }
+        Ok(())
     }
 }
 
-fn alarm_pages(request: Json) -> Pages {
+fn no_rule(name: Option<&str>) -> CliError {
+    let name = name.map(|name| format!(" {name:?}")).unwrap_or_default();
+    CliError::NotDone(format!("there is no alarm rule{name}; see `rookery output list`"))
+}
+
+async fn list(context: &mut CommandContext, arguments: &ListAlarms) -> Result<(), CliError> {
+    let mut lookup = AlarmLookup::new(context, &arguments.registry).await?;
+    let mut request = lookup.request(arguments.device.as_deref()).await?;
+    if let Some(name) = &arguments.name {
+        // A misspelled name must not look as if all were well.
+        if lookup.rules(Some(name)).await?.is_empty() {
+            return Err(no_rule(Some(name)));
+        }
+        request["name"] = json!(name);
+    }
+    if arguments.watch {
+        return alarm_watch::run(context, request, &arguments.filters).await;
+    }
+    lookup.filter(&mut request, &arguments.filters).await?;
+    request["include_pending"] = json!(arguments.pending);
+    if let Some(state) = &arguments.state {
+        context.client.require_feature(FILTERS).await?;
+        request["state"] = json!(state);
+    }
+    let lists_muted = arguments.state.as_deref() == Some("muted");
+    let pages = alarm_pages(request).inspecting(if lists_muted { note_problems } else { note_unlisted });
+    let format = context.format;
+    let listing = Listing::new(format, COLUMNS, arguments.limit.limit).with_folders("registry_id");
+    listing.print(context, pages, |alarm| row(alarm, format)).await
+}
+
+fn note_problems(page: &DynamicMessage) -> Result<(), CliError> {
+    let page: pb::ListAlarmsResponse = typed(page)?;
+    page.problems.iter().for_each(|problem| note(&problem_line(problem)));
+    Ok(())
+}
+
+/// Says what the list does not show, so that an empty list without a note means that nothing is wrong.
+fn note_unlisted(page: &DynamicMessage) -> Result<(), CliError> {
+    if let Some(pb::AlarmCounts { muted: muted @ 1.., .. }) = typed::<pb::ListAlarmsResponse>(page)?.counts {
+        note(&muted_line(muted));
+    }
+    note_problems(page)
+}
+
+pub(super) fn problem_line(problem: &pb::AlarmProblem) -> String {
+    let pb::AlarmProblem { registry_id, name, kind, message } = problem;
+    format!("warning: rule {name} of registry {registry_id} is {kind}: {}", plain_text::one_line(message))
+}
+
+pub(super) fn muted_line(muted: u64) -> String {
+    format!("note: {}; see `rookery alarm list --state muted`", counted(muted, "muted alarm"))
+}
+
+pub(super) fn alarm_pages(request: Json) -> Pages {
     Pages::of_service(ALARMS, "List", "alarms", request)
 }
 
-fn row(alarm: &DynamicMessage, format: Format) -> Result<Value, CliError> {
-    let mut value = Value::facts(alarm, format.spelling())?;
+/// As text, a device without a name is shown by its ID.
+pub(super) fn with_device_name(message: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    let mut value = Value::facts(message, format.spelling())?;
+    if format == Format::Text && value.text("device_name").is_empty() {
+        value.replace("device_name", Value::Text(value.text("device_id").to_owned()));
+    }
+    Ok(value)
+}
+
+pub(super) fn row(alarm: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+    let mut value = with_device_name(alarm, format)?;
     if format != Format::Text {
         value.replace("fields", document::parse(value.text("fields"))?);
         return Ok(value);
     }
-    if value.text("device_name").is_empty() {
-        value.replace("device_name", Value::Text(value.text("device_id").to_owned()));
-    }
     if value.text("fields") == "{}" {
         value.replace("fields", Value::Text(String::new()));
+    }
+    if let Some(labels @ Value::Object(entries)) = value.get("labels") {
+        let pairs: Vec<_> = entries.iter().map(|(name, _)| format!("{name}={}", labels.text(name))).collect();
+        value.replace("labels", Value::Text(pairs.join(",")));
     }
     Ok(value)
 }

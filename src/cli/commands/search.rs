@@ -213,7 +213,7 @@ pub(super) fn is_application(device_type: &str) -> bool {
 }
 
 /// Prints notes about the devices that a search skipped or omitted.
-fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
+pub(super) fn note_left_out(answer: &DynamicMessage) -> Result<(), CliError> {
     let pb::ListDeviceSummariesResponse { errors, error, others, without_value, .. } = typed(answer)?;
     if errors > 0 {
         let (devices, error) = (counted(errors, "device"), plain_text::one_line(&error));

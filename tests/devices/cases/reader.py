@@ -28,7 +28,7 @@ DESCRIPTORS = pathlib.Path(__file__).resolve().parents[3] / "proto/src/generated
 REQUIRED = bytes.fromhex("e8c73101")
 SECRET = "sesame-0123456789-open-0123456789-sesame"
 PAYLOAD = "confidential"
-ENDLESS_STREAMS = ("Follow", "Trace", "WatchEvents")
+ENDLESS_STREAMS = ("Follow", "Trace", "Watch", "WatchEvents")
 
 # Every method, by service. Each follows the least role that may call it, or `denied` if it needs an editor or more.
 # `login`: the method handles credentials of its own, so both roles get the same error.
@@ -49,7 +49,7 @@ rookery.admin.v1.SessionService viewer: Get List denied: Delete Kick
 rookery.admin.v1.SpaceService viewer: GetRoutes List
 rookery.admin.v1.TokenService denied: AddKey Create List Revoke
 rookery.admin.v1.UsageService viewer: Get denied: UpdateQuotas
-rookery.devices.v1.AlarmService viewer: List support: Acknowledge operator: Clear
+rookery.devices.v1.AlarmService viewer: List ListMutes Watch support: Acknowledge Mute Unmute operator: Clear
 rookery.devices.v1.AuthorityService viewer: List denied: Add ClearRevocations Link LockOut Remove Revoke Unblock
 rookery.devices.v1.CommandService reader: Get List support: Call Cancel Send
 rookery.devices.v1.CredentialService viewer: ListCertificates denied: CheckCertificate DisableDevice EnableDevice

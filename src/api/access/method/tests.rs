@@ -99,8 +99,8 @@ rookery.admin.v1.UsageService
   vRSOEA: Get
 rookery.devices.v1.AlarmService
   OEA: Clear
-  SOEA: Acknowledge
-  vRSOEA: List
+  SOEA: Acknowledge Mute Unmute
+  vRSOEA: List ListMutes Watch
 rookery.devices.v1.AuthorityService
   -: Add ClearRevocations Link LockOut
   EA: Remove Revoke Unblock
@@ -354,7 +354,8 @@ fn an_operator_adds_only_changes_of_single_devices_to_a_reader_and_only_in_its_f
         added.extend(adds.then(|| path.trim_start_matches("/rookery.devices.v1.")));
     }
     added.sort_unstable();
-    let alarms = ["AlarmService/Acknowledge", "AlarmService/Clear"];
+    let alarms =
+        ["AlarmService/Acknowledge", "AlarmService/Clear", "AlarmService/Mute", "AlarmService/Unmute"];
     let commands = ["CommandService/Call", "CommandService/Cancel", "CommandService/Send"];
     assert_eq!(added, [&alarms[..], &commands[..], &["TwinService/Resend", "TwinService/Update"]].concat());
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use rookery_engine::clock;
-use rookery_engine::domain::catalog::{Catalog, Device, Owner, PageRequest, RegistryStatus, SessionFilter};
+use rookery_engine::domain::catalog::{
+    AlarmFilter, Catalog, Device, Owner, PageRequest, RegistryStatus, SessionFilter,
+};
 use rookery_engine::domain::connection_event::{End, MessageFault, SubscriptionFault};
 use rookery_engine::domain::principal::Principal;
 use rookery_engine::domain::resolve::TopicOptions;
@@ -24,7 +26,7 @@ use crate::api::grpc::call::{Backend, Call};
 use crate::api::grpc::recent;
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
-use crate::diagnosis::alarms::with_alarms;
+use crate::diagnosis::alarms::AlarmFacts;
 use crate::diagnosis::anonymous::{LoginByName, with_login_by_name};
 use crate::diagnosis::gateways;
 use crate::diagnosis::language::{self, Language};
@@ -224,8 +226,8 @@ impl DiagnosisInput {
         );
         let words = with_rollouts(words, &self.rollouts, language);
         let words = with_last_report(words, &known, silent_after_s.filter(|_| silent), language);
-        let alarms = self.active_alarms();
-        let words = with_alarms(words, &alarms, language);
+        let alarms = self.alarms(known.now);
+        let words = alarms.after(words, language);
         let rollouts = self.rollouts.iter().map(|facts| {
             let (status, reason) = facts.standing.codes();
             pb::DeviceRollout {
@@ -250,15 +252,27 @@ impl DiagnosisInput {
             rollouts: rollouts.collect(),
             last_in: None,
             last_out: None,
-            alarms,
+            alarms: alarms.names(),
         };
         (status, matches!(finding, Finding::Ended { end: End::NodeLost, .. }))
     }
 
     /// Empty while this node is not serving, because its data may be stale.
-    fn active_alarms(&self) -> Vec<String> {
-        let active = self.catalog.active_alarms_of(&self.device).filter(|_| self.stale_since.is_none());
-        active.map(|it| it.name.to_owned()).collect()
+    fn alarms(&self, now: Timestamp) -> AlarmFacts {
+        if self.stale_since.is_some() {
+            return AlarmFacts::default();
+        }
+        let active = self.catalog.active_alarms_of(&self.device);
+        let filter = AlarmFilter { device: Some(self.device.id.clone()), ..AlarmFilter::default() };
+        let mutes = self.catalog.list_alarm_mutes(&filter, |_| true, now, 0, "");
+        AlarmFacts {
+            active: active.map(|it| (it.name.to_owned(), it.key.as_str().to_owned())).collect(),
+            mutes: mutes
+                .iter()
+                .flat_map(|page| &page.mutes)
+                .map(|it| (it.name.to_owned(), it.mute.end))
+                .collect(),
+        }
     }
 
     fn may_be_child(&self) -> bool {

@@ -3,7 +3,7 @@
 use smol_str::SmolStr;
 
 use super::{Alarm, AlarmFields, AlarmId, AlarmKey, AlarmLabels, AlarmSeverity};
-use crate::domain::id::{DeviceId, RegistryId};
+use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::timestamp::Timestamp;
 
 /// Why an active alarm has ended.
@@ -76,6 +76,8 @@ impl AlarmEventKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlarmNotice {
     pub registry: RegistryId,
+    /// Decides who may see the event. By the time a watch reads it, the registry may be gone.
+    pub folder: FolderId,
     pub device: DeviceId,
     pub device_name: SmolStr,
     /// The name of the rule.

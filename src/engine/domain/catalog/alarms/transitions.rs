@@ -18,7 +18,7 @@ use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::outgoing::lifecycle::LifecycleSource;
 use crate::domain::catalog::rejection::Rejection;
 use crate::domain::catalog::state::{Catalog, not_found};
-use crate::domain::id::DeviceId;
+use crate::domain::id::{DeviceId, FolderId};
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::output::Output;
 use crate::domain::principal::SpaceId;
@@ -276,8 +276,10 @@ impl Catalog {
         at: Option<Timestamp>,
         events: &mut Vec<Event>,
     ) {
+        let folder = self.registries.get(&head.registry).map(|it| it.attributes.folder_id.clone());
         let notice = AlarmNotice {
             registry: head.registry.clone(),
+            folder: folder.unwrap_or_else(|| FolderId::new("")),
             device: device.clone(),
             device_name: self.devices.get(device).map(|it| it.name.clone()).unwrap_or_default(),
             name: head.name.clone(),
