@@ -7,7 +7,7 @@ const options = [
   ...['--allowJs', '--checkJs', '--noEmit', '--pretty', 'false'],
   // A parameter without a type in JSDoc is an error. The exempt files lack the types for the other strict checks.
   ...['--strict', 'false', '--noImplicitAny'],
-  ...['--target', 'es2023', '--module', 'es2022', '--moduleResolution', 'bundler'],
+  ...['--target', 'es2024', '--module', 'es2022', '--moduleResolution', 'bundler'],
 ];
 const tsc = spawnSync(`${import.meta.dirname}/node_modules/.bin/tsc`, [...options, ...files], {
   encoding: 'utf8',

@@ -213,10 +213,11 @@ function remove(latest, refresh) {
     go('outputs', {});
   };
   const askToDiscard = () => {
-    const { waiting, dead, silentPartitions } = latest().status;
+    const { waiting, dead, silentPartitions, activeAlarms: n } = latest().status;
     const unknown = silentPartitions.length > 0 ? ` ${t('output.discard_unknown')}` : '';
-    const text = t('output.discard_text', { waiting, dead }) + unknown;
-    ask({ title: t('output.discard_title', { name }), text, action: t('output.discard'), act: () => erase(true) });
+    const text = alarm ? t('alarm.discard_text', { n }) : t('output.discard_text', { waiting, dead }) + unknown;
+    const title = t(alarm ? 'alarm.discard_title' : 'output.discard_title', { name });
+    ask({ title, text, action: t('output.discard'), act: () => erase(true) });
   };
   const act = () =>
     erase(false).catch(async (error) => {
@@ -225,6 +226,7 @@ function remove(latest, refresh) {
       askToDiscard();
     });
   const text = t(alarm ? 'alarm.delete_text' : 'output.delete_text');
-  if (!alarm && (status.waiting > 0 || status.dead > 0 || status.silentPartitions.length > 0)) askToDiscard();
+  const hasMessages = status.waiting > 0 || status.dead > 0 || status.silentPartitions.length > 0;
+  if (alarm ? status.activeAlarms > 0 : hasMessages) askToDiscard();
   else ask({ title: t('delete.title', { name }), text, action: t('delete'), act });
 }

@@ -16,11 +16,12 @@ import { go, guardDraft } from '../router.js';
 
 /** @typedef {import('../parts/outputs.js').Output} Output */
 /** @typedef {{spaceId: string, name: string}} Identity */
-/** @typedef {{nodes: unknown[], read: () => Identity}} IdentityInputs */
+/** @typedef {{nodes: unknown[], read: () => Identity, title?: HTMLElement}} IdentityInputs */
 
 /** @param {{id?: string, name?: string, query: URLSearchParams, signal: AbortSignal}} page */
 export async function outputEditor({ id, name, query, signal }) {
-  const head = make('div.head', make('h1', name ? t('editor.edit_title', { name }) : t('editor.new')));
+  const title = make('h1', name ? t('editor.edit_title', { name }) : t('editor.new'));
+  const head = make('div.head', title);
   const [registries, brokers] = await Promise.all([spaces('registry', signal), spaces('broker', signal)]);
   setPageSpaces([...registries, ...brokers], signal);
   if (!mayEdit(id)) return make('section', head, empty(t('editor.forbidden'), ''));
@@ -37,7 +38,7 @@ export async function outputEditor({ id, name, query, signal }) {
   const all = [...registries, ...brokers].filter((space) => mayEdit(space.id));
   if (all.length === 0) return make('section', head, empty(t('messages.no_space'), t('editor.no_space')));
   const preferred = mayEdit(query.get('space')) ? query.get('space') : null;
-  const identity = identityInputs(all, preferred);
+  const identity = { ...identityInputs(all, preferred), title };
   return make('section', head, editor(undefined, identity, everything, query.get('target'), signal));
 }
 
@@ -93,9 +94,11 @@ function editor(stored, identity, everything, preferredKind, signal) {
     showOutput();
   };
   const preview = async () => {
-    fill(previewed);
+    // An edit removes this place, so that a late result for the earlier settings is not shown.
+    const place = make('div.stack');
+    fill(previewed, place);
     const output = await settings.readForPreview();
-    fill(previewed, previewResult(await requestPreview(path(), { ...sample.read(), output }, 'alarm' in output)));
+    fill(place, previewResult(await requestPreview(path(), { ...sample.read(), output }, 'alarm' in output)));
   };
   const test = async () => {
     const tried = await settings.read();
@@ -128,18 +131,23 @@ function editor(stored, identity, everything, preferredKind, signal) {
   const sample = outputSample(source, submitting(preview), signal);
   const previewHint = make('p.hint', t('output.preview_text'));
   const testButton = make('button.button', { onclick: submitting(test) }, t('editor.test'));
+  const headings = [make('h2'), make('h2')];
   const settings = outputForm(settingsOf(stored ?? {}), preferredKind, (isAlarm) => {
+    if (identity.title) fill(identity.title, t(isAlarm ? 'alarms.new_rule' : 'editor.new'));
+    fill(headings[0], t(isAlarm ? 'alarm.condition' : 'editor.messages'));
+    fill(headings[1], t(isAlarm ? 'alarm.options' : 'output.target'));
     testButton.hidden = isAlarm;
     sample.sequenceNode.hidden = !isAlarm;
   });
   // A result is removed as soon as the settings that it is about change.
   const oninput = () => [previewed, tested].forEach((result) => fill(result));
   const [messages, target] = [make('section.card', { oninput }), make('section.card', { oninput })];
+  const trying = make('section.card', { oninput: () => fill(previewed) });
   const columns = make(
     'div.columns.output.editor',
-    fill(messages, make('h2', t('editor.messages')), identity.nodes, settings.messages),
-    make('section.card', make('h2', t('output.preview')), previewHint, sample.nodes, previewed),
-    fill(target, make('h2', t('output.target')), settings.target, testButton, tested),
+    fill(messages, headings[0], identity.nodes, settings.messages),
+    fill(trying, make('h2', t('output.preview')), previewHint, sample.nodes, previewed),
+    fill(target, headings[1], settings.target, testButton, tested),
   );
   const cancel = () => {
     draft.release();

@@ -3,10 +3,10 @@
 import { encodedText } from '../bytes.js';
 import { make } from '../dom.js';
 import { t } from '../i18n.js';
-import { alarmState } from './alarms.js';
+import { alarmDetails, alarmState } from './alarms.js';
 import { field, mistake } from './form.js';
 
-/** @typedef {{atS: number, state: string, values: string}} AlarmChange */
+/** @typedef {{atS: number, state: string, key: string, labels: Record<string, string>, values: string}} AlarmChange */
 
 const EXAMPLE = '0 {"celsius": 83}\n300 {"celsius": 70}';
 const LINE = /^(\d+(?:\.\d+)?)(?:\s+(.*))?$/;
@@ -32,10 +32,10 @@ export function sequenceInput() {
 /** @param {AlarmChange[]} changes */
 export function changeList(changes) {
   if (changes.length === 0) return make('p.strong', t('alarm.no_changes'));
-  const rows = changes.map(({ atS, state, values }) =>
+  const rows = changes.map(({ atS, state, key, labels, values }) =>
     make(
       'li',
-      make('div', alarmState({ state }), values && make('p', make('code', values))),
+      make('div', alarmState({ state }), key && [' ', make('code', key)], alarmDetails({ labels, values })),
       make('span.soft', t('alarm.at', { seconds: atS })),
     ),
   );

@@ -2,6 +2,7 @@
 
 import { fill, make } from '../dom.js';
 import { t } from '../i18n.js';
+import { alarmInputs, thresholdWarning } from './alarm_inputs.js';
 import { choice, field, mistake } from './form.js';
 import { Inputs, inputName, isObject, put } from './output_settings.js';
 
@@ -11,7 +12,7 @@ import { Inputs, inputName, isObject, put } from './output_settings.js';
 const TARGETS = { http: 'HTTP', postgres: 'PostgreSQL', influx: 'InfluxDB', kafka: 'Kafka', mqtt: 'MQTT' };
 const NOT_SETTINGS = ['id', 'name', 'spaceId', 'spaceName', 'createdAt', 'status', 'discard'];
 /** Maps in which the user chooses the names, and an empty string is a value. */
-const USER_MAPS = ['fields', 'headers'];
+const USER_MAPS = ['fields', 'headers', 'labels'];
 
 /**
  * The API sends an empty string, list or map for a setting that is not given.
@@ -28,8 +29,13 @@ function withoutUnset(settings) {
 }
 
 /** @param {Settings} output */
-export const settingsOf = (output) =>
-  withoutUnset(Object.fromEntries(Object.entries(output).filter(([key]) => !NOT_SETTINGS.includes(key))));
+export function settingsOf(output) {
+  const given = Object.entries(output).filter(([key]) => !NOT_SETTINGS.includes(key));
+  const settings = withoutUnset(Object.fromEntries(given));
+  // The empty key means one alarm per device, which is not the default.
+  if (output.alarm?.key === '') settings.alarm.key = '';
+  return settings;
+}
 
 /**
  * @param {Inputs} inputs
@@ -121,20 +127,7 @@ function targetInputs(inputs) {
       inputs.text('republish.payload', payload, 1),
       inputs.checkbox('republish.retain', { label: t('editor.retain'), hint: t('editor.retain_hint') }),
     ],
-    alarm: alarmInputs(inputs),
   };
-}
-
-/** @param {Inputs} inputs */
-function alarmInputs(inputs) {
-  const raise = { label: t('alarm.raise_when'), hint: t('alarm.raise_hint'), example: 'json.celsius > 80' };
-  const clear = { label: t('alarm.clear_when'), hint: t('alarm.clear_hint'), example: 'json.celsius < 75' };
-  return [
-    inputs.text('alarm.raise', raise, 1),
-    inputs.text('alarm.clear', clear, 1),
-    inputs.text('alarm.for', { label: t('alarm.for'), hint: t('alarm.for_hint'), example: '2m' }),
-    inputs.select('alarm.severity', { label: t('alarm.severity') }, ['info', 'warning', 'critical']),
-  ];
 }
 
 /**
@@ -181,15 +174,19 @@ export function outputForm(stored, preferredKind, onKind) {
   const topics = inputs.lines('topics', { label: t('editor.topics'), hint: t('editor.topics_hint') });
   const when = inputs.text('when', { label: t('editor.when') }, 1);
   const each = inputs.text('each', { label: t('editor.each'), example: 'json.samples' }, 1);
-  const fields = inputs.fields();
-  const messages = [topics, inputs.decode(), when, each, fields];
-  const targets = targetInputs(inputs);
+  const [fields, decode] = [inputs.fields(), inputs.decode()];
+  const messages = [topics, decode, when, each, fields];
+  const rule = alarmInputs(inputs);
+  /** @type {Record<string, Input[]>} */
+  const targets = { ...targetInputs(inputs), alarm: [...rule.condition, ...rule.options] };
   const other = otherSettings(inputs.remaining);
-  const targetNodes = make('div.stack');
+  const [messageNodes, targetNodes, threshold] = [make('div.stack'), make('div.stack'), thresholdWarning(when)];
   const showTarget = () => {
     const isAlarm = kind.value === 'alarm';
-    fill(targetNodes, nodesOf(targets[kind.value]));
-    each.node.hidden = isAlarm;
+    // A rule needs only its topics and its condition, so these come first.
+    const further = [when.node, threshold, nodesOf([decode, each, ...rule.options, fields])];
+    fill(messageNodes, nodesOf(isAlarm ? [topics, ...rule.condition] : messages));
+    fill(targetNodes, isAlarm ? further : nodesOf(targets[kind.value]));
     topics.node.querySelector('.hint').textContent = t(isAlarm ? 'alarm.topics_hint' : 'editor.topics_hint');
     when.node.querySelector('textarea').placeholder = isAlarm ? 'is_json' : 'json.temperature > 30';
     when.node.querySelector('.hint').textContent = isAlarm ? t('alarm.when_hint') : '';
@@ -201,7 +198,7 @@ export function outputForm(stored, preferredKind, onKind) {
   const firstKind = storedKind ?? (Object.hasOwn(kinds, preferredKind) ? preferredKind : 'http');
   const kind = choice(Object.entries(kinds), firstKind, { onchange: showTarget });
   showTarget();
-  const visible = () => [...messages.filter(({ node }) => !node.hidden), ...targets[kind.value]];
+  const visible = () => [...messages, ...targets[kind.value]];
 
   const read = async () => {
     const settings = other.read();
@@ -239,7 +236,7 @@ export function outputForm(stored, preferredKind, onKind) {
   };
 
   return {
-    messages: nodesOf(messages),
+    messages: messageNodes,
     target: [field({ label: t('editor.target_type'), name: 'target', control: kind }), targetNodes, other.node],
     filters: () => /** @type {string[]} */ (topics.read() ?? []),
     read,

@@ -14,7 +14,7 @@ const ORDER = [
   'child', 'republish', 'alarm',
 ];
 /** Maps whose names the user has chosen. */
-const FREE_NAMES = /(^|\.)(fields|headers|require|labels_from|grants)$/;
+const FREE_NAMES = /(^|\.)(fields|headers|labels|require|labels_from|grants)$/;
 
 /** @param {string} name */
 const asInFile = (name) => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);

@@ -100,6 +100,7 @@ export function previewOutput(output) {
     field({ label: t('payload'), name: 'payload', hint: undefined, control: payload }),
     sequence.node,
   );
+  question.addEventListener('input', () => fill(place));
   const content = make('div.stack.output', make('p.soft', t('output.preview_text')), question, place);
   openDialog(t('output.preview_title', { name: output.name }), () => content, { wide: true });
 }
