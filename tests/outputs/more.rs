@@ -48,11 +48,13 @@ cases!(merging in merging { two_gateways_while_leaders_die, merged_states_share_
 cases!(republish in republish { settings_and_warnings, addressee, in_a_broker_namespace, exported_by_the_previous_cli });
 cases!(gateway_recipes in gateway_recipes { real_zigbee2mqtt, real_zigbee2mqtt_configs });
 cases!(alarms in alarms_in_operation {
-    recipes,
     clock_steps_and_downtime,
     restore,
     limits,
     children_and_stored_states,
 });
-cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian });
+cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian, hundreds_of_alarms });
+cases!(alarm_handling in alarm_handling { while_the_old_format_is_held });
+cases!(alarm_watch in alarm_watch { while_nodes_fail });
+cases!(alertmanager in alertmanager { outages, recipes });
 cases!(editor in editor { child_target, republish_target });

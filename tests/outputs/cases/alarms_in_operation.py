@@ -1,20 +1,15 @@
-"""Alarms with other programs and releases, wrong clocks, restores and exhausted limits."""
+"""Alarms with wrong clocks, restores and exhausted limits."""
 
-import json
 import pathlib
 import struct
-import textwrap
-import urllib.request
 
 from nodes import Node
 from plant import REGISTRY
-from receiver import Receiver
-from stage import HOST, Server, installed, listens, same, succeed, until
+from stage import same, succeed, until
 
-from cases.alarms import ACKNOWLEDGED, OFF, ON, PENDING, RAISED, Site, rule, seconds
+from cases.alarms import OFF, ON, PENDING, RAISED, Site, rule, seconds
 from cases.children import Site as GatewaySite
 from cases.children import child
-from cases.gateway_recipes import blocks_of
 
 HOUR_S = 3600
 
@@ -32,55 +27,6 @@ class SteppedNode(Node):
     def set_clock(self, offset_s):
         with self.clock.open("r+b") as file:
             file.write(struct.pack("q", offset_s))
-
-
-def add_recipe(site, heading, url=None):
-    """Applies the output in a section of the manual, which must name no other address than `url`."""
-    [(_, output)] = blocks_of(heading, "devices/alarms.md")
-    if url:
-        output = output.replace("https://alerts.example.com", url)
-    assert output.count("://") == output.count(f"://{HOST}:"), output
-    fleet = "registries:\n  - name: plant\n    outputs:\n" + textwrap.indent(output, " " * 6)
-    site.node.run("apply", "-f", site.stage.file("recipe.yaml", fleet))
-
-
-def recipes(stage):
-    """The node's clock is ahead of Alertmanager's, so an alert that ended at the event's time would stay active."""
-    pager, chat, port = Receiver(stage), Receiver(stage), stage.port()
-    route = {"receiver": "pager", "group_by": ["..."], "group_wait": "0s", "group_interval": "1s"}
-    settings = {"route": route, "receivers": [{"name": "pager", "webhook_configs": [{"url": pager.url}]}]}
-    command = [installed("prometheus-alertmanager", "prometheus-alertmanager"), "--cluster.listen-address="]
-    command += [f"--config.file={stage.file('alertmanager.yaml', json.dumps(settings))}"]
-    command += [f"--storage.path={stage.folder / 'alerts'}", f"--web.listen-address={HOST}:{port}"]
-    alertmanager = Server(stage, "alertmanager", command)
-    alertmanager.start()
-    alertmanager.wait_until(lambda: listens(port))
-    node = SteppedNode(stage)
-    node.set_clock(6)
-    site = Site(stage, node.up())
-    site.set_rules(hot=rule("hot", {"severity": "critical"}))
-    stage.environment["CHAT_URL"] = chat.url
-    add_recipe(site, "Send alarms to Alertmanager", f"http://{HOST}:{port}")
-    add_recipe(site, "Post alarms to a chat")
-
-    def active():
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(f"http://{HOST}:{port}/api/v2/alerts") as response:
-            return [(it["labels"], it["annotations"]) for it in json.load(response)]
-
-    alert = ({"alertname": "hot", "device_id": "d1", "severity": "critical"}, {"device": "pump-1"})
-    for alarm in range(2):
-        site.evaluate("d1", "hot", *[ON] * 20)
-        pager.until_accepted(2 * alarm + 1)
-        same(site.change("acknowledge", "hot", "d1"), 1)
-        site.until_status("alertmanager", sent=3 * alarm + 2)
-        same(active(), [alert])
-        site.evaluate("d1", "hot", OFF)
-        pager.until_accepted(2 * alarm + 2)
-        same(active(), [])
-    same([it["status"] for it in pager.records()], ["firing", "resolved"] * 2)
-    same(chat.records(6), [{"text": f"pump-1: hot {state}"} for state in (RAISED, ACKNOWLEDGED, "cleared")] * 2)
-    site.until_status("alertmanager", sent=6, dead=0)
 
 
 def clock_steps_and_downtime(stage):
