@@ -101,7 +101,8 @@ def an_import_can_be_corrected_and_repeated(it):
     # The reload loses the passwords.
     browser.driver.refresh()
     browser.arrived()
-    same({each["id"]: each["disabled"] for each in it.devices("stock").values()}, {"s1": False, "s2": True})
+    created = it.call("GET", "devices?registryId=stock")["devices"]
+    same({each["id"]: each["disabled"] for each in created}, {"s1": False, "s2": True})
     it.choose_import("stock", table)
     it.dialog_says("0 new devices")
     it.submit("Create devices")
@@ -122,7 +123,7 @@ def an_import_can_be_corrected_and_repeated(it):
     for name in passwords:
         it.call("DELETE", f"{DEVICES}/{name}")
     it.choose_import("stock", saved)
-    it.dialog_says("Create again", "Deleted rows", "admin)")
+    it.dialog_says("Create again", "Deleted rows", "administrator)")
     it.submit("Create devices")
     it.dialog_says("Tick the ones to create again")
     # The deletions may fall into two minutes.
@@ -222,7 +223,7 @@ def errors_use_the_consoles_words(it):
     # The output of the previous scene has three dead letters.
     visit(browser, "outputs/hooks/hook?edit=1")
     same(browser.named("textarea", "Other settings (JSON)").get_attribute("value"), "")
-    browser.write("Other settings (JSON)", '{"queue": {"messages": 1}}')
+    browser.write("Other settings (JSON)", '{"queue": {"age": "1s"}}')
     browser.press("Save")
     browser.says("tick “Delete queued messages that exceed the new settings”")
     assert "--discard" not in browser.text()
@@ -232,7 +233,8 @@ def errors_use_the_consoles_words(it):
     browser.heading("hook")
     same(browser.script("return questions.length"), 2)
 
-    visit(browser, "devices?registryId=paged")
+    it.registry("bulk", *({"name": f"b{at}"} for at in range(8)))
+    visit(browser, "devices?registryId=bulk")
     browser.named("input", "Select this page", browser.hit)
     browser.press("Set a label")
     browser.write("Label", "site")
@@ -250,10 +252,9 @@ def errors_use_the_consoles_words(it):
 def lists_show_everything(it):
     """A queue ended after 50 messages, cut names had no tooltip, and deleting a config did not mention the twin."""
     browser, name = it.browser, "w" * 50
-    it.registry("long", {"id": "wide", "name": name})
+    it.registry("long", {"id": "wide", "name": "wide"})
     it.call("PATCH", "devices/wide/twin", {"config": {"on": True}})
     visit(browser, "topics?space=long")
-    browser.click(".tree summary")
     browser.click(".leaf")
     browser.press("Delete")
     it.dialog_says("the desired state of its twin")
@@ -263,13 +264,16 @@ def lists_show_everything(it):
     RawClient.connected(it.node, "long").publish("$devices/wide/commands", [str(at) for at in range(60)])
     visit(browser, "sessions?view=offline&entity=wide")
     refreshed(browser, lambda: "60" in text_of(browser, "tbody"), "60 queued messages")
-    ActionChains(browser.driver).move_to_element(browser.named("a", name)).perform()
-    browser.wait(lambda: browser.visible(f"tbody [title*={name}]"), "tooltip")
     browser.press("Show")
     it.dialog_says("Only the first 50")
     it.inspect("queue")
     it.submit("Show more")
     browser.wait(lambda: len(browser.visible("dialog .queued > li")) == 60, "all messages")
+
+    it.registry(name)
+    visit(browser, "registries")
+    browser.named("a", name, lambda link: ActionChains(browser.driver).move_to_element(link).perform())
+    browser.wait(lambda: browser.visible(f"tbody td.main[title*={name}]"), "tooltip")
 
 
 INVALID_FILES = [

@@ -13,7 +13,7 @@ from city import refreshed, text_of, visit
 from nodes import Node
 from raw_client import RawClient
 from selenium.webdriver.support.select import Select
-from stage import case_stage, same
+from stage import case_stage, same, until
 
 DEVICES = "/iot-devices/v1/devices"
 
@@ -101,10 +101,14 @@ def remedies_work_or_are_not_offered(it):
 
     kiln = it.devices("works")["kiln"]["id"]
     it.call("DELETE", f"{DEVICES}/{kiln}/certificates/{renewed.fingerprint}")
+    # Only a device that has connected before counts as having lost its credentials.
+    monitoring = f"{DEVICES}/{kiln}?deviceView=FULL"
+    until(lambda: it.call("GET", monitoring).get("monitoringData", {}).get("lastAuthTime"), "the login is stored")
     assert not connects(it.node, renewed)
     visit(browser, f"devices/{kiln}")
-    refreshed(browser, lambda: "was rejected: the password or cert" in text_of(browser, ".status"), "the rejection")
-    assert "neither a password nor a certificate" in text_of(browser, ".status")
+    browser.says("neither a password nor a certificate")
+    browser.says("was rejected: the password or certificate was removed")
+    it.inspect("device without credentials")
     browser.press("Add a certificate")
     browser.script("arguments[0].value = arguments[1]", browser.named("textarea", "Certificate"), renewed.pem)
     it.submit("Add")
