@@ -12,6 +12,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rookery_engine::store::ClusterMember;
+use rookery_tls::with_hybrid_on_request;
 use rustls::client::WantsClientCert;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
@@ -127,7 +128,7 @@ impl ReloadingConfig {
         let trusted = keys.ca.as_deref().map(certificates).unwrap_or_default();
         let roots = system_roots.clone().unwrap_or_else(|| Arc::new(RootCertStore::empty()));
         let builder = rookery_tls::client_trusting(
-            rookery_tls::client(rustls::DEFAULT_VERSIONS),
+            rookery_tls::hybrid_client(rustls::DEFAULT_VERSIONS),
             roots,
             trusted.clone(),
         )
@@ -143,12 +144,12 @@ impl ReloadingConfig {
         {
             *roots = system_roots::current();
             let builder = rookery_tls::client_trusting(
-                rookery_tls::client(rustls::DEFAULT_VERSIONS),
+                rookery_tls::hybrid_client(rustls::DEFAULT_VERSIONS),
                 Arc::clone(roots),
                 self.trusted.clone(),
             )
             .expect("the same certificates were accepted before");
-            self.config = Arc::new(
+            self.config = with_hybrid_on_request(
                 builder.with_client_cert_resolver(Arc::clone(&self.config.client_auth_cert_resolver)),
             );
         }
@@ -166,14 +167,14 @@ fn with_client_certificate(
     secrets: &Secrets,
 ) -> Result<Arc<ClientConfig>, InvalidKey> {
     let Some((chain, key)) = keys.certificate.as_ref().zip(secrets.get("tls.key")) else {
-        return Ok(Arc::new(builder.with_no_client_auth()));
+        return Ok(with_hybrid_on_request(builder.with_no_client_auth()));
     };
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
     let key =
         key.map_err(|_invalid| InvalidKey::new("tls.key", "must be a private key in PEM, not encrypted"))?;
     let config = builder.with_client_auth_cert(certificates(chain), key);
     config
-        .map(Arc::new)
+        .map(with_hybrid_on_request)
         .map_err(|error| InvalidKey::new("tls.key", format!("does not fit the certificate: {error}")))
 }
 

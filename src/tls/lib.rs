@@ -7,6 +7,7 @@ mod verifier;
 
 use std::sync::{Arc, LazyLock};
 
+use rustls::client::{KeyShareSelection, KeyShareSelector};
 use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::{
@@ -17,9 +18,6 @@ use rustls::{
 pub use self::verifier::client_trusting;
 
 /// The provider of all TLS algorithms: aws-lc-rs, extended by [`rsa`].
-///
-/// The hybrid key exchange group comes last, so a client sends its key share only if the server asks for it. Some
-/// proxies reject a ClientHello of that size.
 pub fn provider() -> &'static Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let kx_groups = vec![SECP384R1, X25519, SECP256R1, X25519MLKEM768];
@@ -34,21 +32,60 @@ pub fn provider() -> &'static Arc<CryptoProvider> {
     &PROVIDER
 }
 
-/// Starts a client configuration. `versions` must not be empty.
+/// The provider without the hybrid key exchange group, whose key share makes a ClientHello too large for some proxies.
+pub fn classical_provider() -> CryptoProvider {
+    let mut provider = CryptoProvider::clone(provider());
+    provider.kx_groups.retain(|group| !group.name().post_quantum_secure());
+    provider
+}
+
+/// Starts a client configuration without the hybrid group. `versions` must not be empty.
 pub fn client(versions: &[&'static SupportedProtocolVersion]) -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder_with_provider(Arc::clone(provider()))
-        .with_protocol_versions(versions)
-        .expect("the provider has cipher suites for every TLS version")
+    client_of(Arc::new(classical_provider()), versions)
 }
 
 /// Starts a configuration for the API's clients, which offers X25519 first. The provider's first group is P-384, which
 /// is much slower. Other servers may insist on that one, at the cost of a round trip.
 pub fn api_client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    let mut provider = CryptoProvider::clone(provider());
+    let mut provider = classical_provider();
     provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
-    ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(rustls::DEFAULT_VERSIONS)
+    client_of(Arc::new(provider), rustls::DEFAULT_VERSIONS)
+}
+
+/// Starts a client configuration that sends key shares for P-384 and the hybrid group. Unless the server is a
+/// [`peer_server`], finish it with [`with_hybrid_on_request`].
+pub fn hybrid_client(
+    versions: &[&'static SupportedProtocolVersion],
+) -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    client_of(Arc::clone(provider()), versions)
+}
+
+fn client_of(
+    provider: Arc<CryptoProvider>,
+    versions: &[&'static SupportedProtocolVersion],
+) -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
         .expect("the provider has cipher suites for every TLS version")
+}
+
+/// Makes a [`hybrid_client`] send its hybrid key share only to a server that asks for it, or has asked before.
+pub fn with_hybrid_on_request(mut config: ClientConfig) -> Arc<ClientConfig> {
+    #[derive(Debug)]
+    struct FirstGroup;
+
+    impl KeyShareSelector for FirstGroup {
+        fn select_key_shares(
+            &self,
+            hint: Option<usize>,
+            _: &[&'static dyn SupportedKxGroup],
+        ) -> KeyShareSelection {
+            KeyShareSelection::new().with(hint.unwrap_or(0))
+        }
+    }
+
+    config.kx_selector = &FirstGroup;
+    Arc::new(config)
 }
 
 /// Starts a server configuration that accepts one key exchange group.
@@ -69,8 +106,8 @@ pub fn server(
     ServerConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(versions)
 }
 
-/// Starts the configuration of a TLS 1.3 server whose clients are all built by [`client`]. It asks them for a hybrid
-/// key share, and accepts P-384 from nodes of 0.11.0, which have no hybrid group.
+/// Starts the configuration of a TLS 1.3 server whose clients are other nodes. It prefers the hybrid group, and accepts
+/// P-384 from nodes of 0.11.0, which lack it.
 pub fn peer_server() -> ConfigBuilder<ServerConfig, WantsVerifier> {
     let kx_groups = vec![X25519MLKEM768, SECP384R1];
     ServerConfig::builder_with_provider(Arc::new(CryptoProvider {

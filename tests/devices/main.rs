@@ -390,6 +390,15 @@ cases!(certificate_checks {
     connections_close_at_expiry,
 });
 
+cases!(algorithms {
+    provisioning_and_revocation,
+    device_keys,
+    tokens_of_a_short_rsa_key,
+    server_keys,
+    webhook_certificates,
+    key_exchange,
+});
+
 cases!(factories {
     name_fields_and_patterns,
     invalid_and_changed_rules,

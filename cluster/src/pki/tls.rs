@@ -49,7 +49,7 @@ pub(crate) fn unknown_server() -> Result<ServerTls, PeerPkiError> {
 
 /// The client configuration for mutual TLS between members.
 pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientConfig>, PeerPkiError> {
-    let mut config = rookery_tls::client(&[&version::TLS13])
+    let mut config = rookery_tls::hybrid_client(&[&version::TLS13])
         .with_root_certificates(roots(credentials)?)
         .with_client_auth_cert(vec![credentials.certificate().clone()], credentials.key()?)?;
     config.alpn_protocols = protocols();
@@ -59,7 +59,7 @@ pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientC
 /// The client configuration for an introduction (the join handshake). It presents no certificate and accepts any,
 /// because the nodes authenticate with proofs that are bound to the TLS session.
 pub(crate) fn introduction_client() -> Result<Arc<ClientConfig>, PeerPkiError> {
-    let mut config = rookery_tls::client(&[&version::TLS13])
+    let mut config = rookery_tls::hybrid_client(&[&version::TLS13])
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(Arc::clone(rookery_tls::provider()))))
         .with_no_client_auth();

@@ -39,7 +39,7 @@ where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
     // The exporter uses the process's default provider. The library's own would send a hybrid key share unasked.
-    let _installed_before = rookery_tls::provider().as_ref().clone().install_default();
+    let _installed_before = rookery_tls::classical_provider().install_default();
     // Applies to `https` only, where the library by itself would trust no CA.
     let tls = ClientTlsConfig::new().with_enabled_roots();
     let exporter = SpanExporter::builder().with_tonic().with_tls_config(tls).build()?;

@@ -35,7 +35,8 @@ def pinned_certificates(stage):
     names = []
     receiver.tls.sni_callback = lambda _socket, name, _context: names.append(name)
     test(receiver.ca, server_name="localhost")
-    same(names, ["localhost"])
+    # The name comes twice if the server asks for a hybrid key share.
+    same(set(names), {"localhost"})
     assert "tls.server_name" in test(receiver.ca, code=1, server_name="other.invalid")
     for version in (1, 3):
         certificate, key = self_signed(stage, version=version)

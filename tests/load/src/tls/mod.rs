@@ -51,9 +51,10 @@ pub enum Trust {
     Anyone,
 }
 
-/// The same algorithms as in the server. X25519 comes first, because most devices have no hybrid key exchange.
+/// The server's algorithms without the hybrid key exchange, which most devices lack. X25519 comes first.
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
+    provider.kx_groups.retain(|group| !group.name().post_quantum_secure());
     provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
     Arc::new(provider)
 }
