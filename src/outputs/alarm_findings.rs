@@ -194,3 +194,6 @@ impl AlarmFindings {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -211,6 +211,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="RookeryOutputFull"}', value: 1}
 
+  - name: each lasting problem of an alarm rule fires one alert with the rule's name
+    interval: 1m
+    input_series:
+      - {series: 'rookery_output_info{instance="a", output="e2", owner="plant", name="too-hot"}', values: 1+0x10}
+      - {series: 'rookery_alarm_rule_problems{instance="a", output="e2", kind="paused"}', values: 1+0x10}
+      - {series: 'rookery_alarm_rule_problems{instance="b", output="e2", kind="paused"}', values: 1+0x10}
+      - {series: 'rookery_alarm_rule_problems{instance="a", output="e2", kind="skipping"}', values: 1+0x10}
+      - {series: 'rookery_alarm_rule_problems{instance="a", output="e2", kind="lagging"}', values: 0+0x4 1+0x5}
+      - {series: 'rookery_alarm_rule_problems{instance="a", output="e2", kind="failing"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (alertname, kind) (ALERTS{alertstate="firing", name="too-hot"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RookeryAlarmRuleProblem", kind="paused"}', value: 1}
+          - {labels: '{alertname="RookeryAlarmRuleProblem", kind="skipping"}', value: 1}
+
   - name: a halted rollout fires one alert, although every node reports it
     interval: 1m
     input_series:

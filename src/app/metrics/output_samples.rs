@@ -111,7 +111,7 @@ fn alarm_rule_problems(outputs: &Outputs, catalog: &Catalog) -> Family {
     });
     Family {
         name: "rookery_alarm_rule_problems",
-        help: "1 while the alarm rule `output` may miss alarms for a reason of this `kind`; every node reports the same",
+        help: "1 while the alarm rule `output` may miss alarms for a reason of this `kind`",
         values: values.collect(),
     }
 }

@@ -123,6 +123,42 @@ fn messages_of_no_device_and_alarm_events_are_skipped_before_any_error() {
 }
 
 #[test]
+fn the_items_of_a_message_apply_in_the_order_of_their_times() {
+    let keys = json!({
+        "each": "json",
+        "alarm": { "raise": "item.t > 80", "for": "1m", "key": "item.probe", "time": "item.at", "labels": { "p": "item.probe", "x": "item.x" } },
+    });
+    let now_s = rookery_engine::clock::now().seconds();
+    let iso = Timestamp::default().plus_seconds(now_s - 200).rfc3339();
+    let items = json!([
+        { "probe": 1, "t": 20, "at": now_s - 100 },
+        { "probe": 1, "t": "warm" },
+        { "probe": 1.0, "t": 90, "at": iso },
+        { "probe": "b", "t": 90, "at": 5 },
+        { "probe": "b", "t": 20, "at": now_s + 900 },
+    ]);
+    let response = run(keys, &[(0.0, &items.to_string())]).unwrap();
+    let zero_s = response.changes[0].at_s + 200.0;
+    let seen = response.changes.iter().map(|it| {
+        format!("{} {} {:.0}", it.key, it.state, it.at_s - if it.key == "1" { zero_s } else { 0.0 })
+    });
+    assert_eq!(
+        seen.collect::<Vec<_>>(),
+        ["1 pending -200", "1 raised -140", "1 cleared -100", "b pending 0", "b raised 60"]
+    );
+    assert_eq!(Vec::from_iter(response.changes[2].labels.clone()), [("p".to_owned(), "1".to_owned())]);
+    assert!(response.error.starts_with("at 0 s: item 1: alarm.raise"), "{}", response.error);
+}
+
+#[test]
+fn without_a_key_the_worst_item_decides() {
+    let keys = json!({ "each": "json", "alarm": { "raise": "item.?t > 80" }, "fields": { "t": "item.t" } });
+    let response = run(keys, &[(0.0, r#"[{"t":1},{"t":90},{"t":2}]"#), (5.0, r#"[{},{"t":3}]"#)]).unwrap();
+    assert_eq!(changes(&response), ["0 raised", "5 cleared"]);
+    assert_eq!(response.changes[0].fields, r#"{"t":90}"#);
+}
+
+#[test]
 fn a_bad_sequence_is_rejected() {
     let rule = || json!({ "alarm": { "raise": "true" } });
     for (keys, lines, key) in [

@@ -177,6 +177,16 @@ groups:
         annotations:
           summary: "the output {{ $labels.name }} of {{ $labels.owner }} has dropped about {{ $value | printf \"%.0f\" }} messages"
           action: "The messages are lost. Fix the target, and lift the output's queue limits or enlarge the disks."
+      - alert: RookeryAlarmRuleProblem
+        expr: >-
+          (max without (instance, pod) (rookery_alarm_rule_problems) > 0)
+          * ignoring (kind, owner, name) group_left (owner, name)
+          topk without (owner, name) (1, max without (instance, pod) (rookery_output_info))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the alarm rule {{ $labels.name }} of {{ $labels.owner }} is {{ $labels.kind }}, and may miss alarms"
+          action: "rookery output get {{ $labels.name }} names the cause. Until it is removed, a device may have a fault without an alarm."
       - alert: RookeryRolloutHalted
         expr: max without (instance, pod) (rookery_rollouts_halted) > 0
         for: 1m

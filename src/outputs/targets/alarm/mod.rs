@@ -99,3 +99,6 @@ impl OutputTarget for AlarmTarget {
         Box::pin(rounds::run(&self.writer, &self.renderer))
     }
 }
+
+#[cfg(test)]
+mod model_tests;
