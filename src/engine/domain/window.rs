@@ -71,6 +71,8 @@ struct InFlight<F> {
 enum Stage<F> {
     /// The PUBLISH was sent. Holds the frame and its size in bytes.
     Sent(F, usize),
+    /// The PUBLISH was sent, and its frame is dropped, so it cannot be resent.
+    Dropped { is_exactly_once: bool },
     /// PUBREL was sent, and PUBCOMP is awaited (QoS 2).
     Released,
 }
@@ -115,7 +117,7 @@ impl<F: WindowMessage> Window<F> {
     pub fn frames(&self) -> impl Iterator<Item = &F> {
         let sent = self.in_flight.iter().filter_map(|entry| match &entry.stage {
             Stage::Sent(frame, _) => Some(frame),
-            Stage::Released => None,
+            Stage::Dropped { .. } | Stage::Released => None,
         });
         sent.chain(self.waiting.iter().map(|(frame, _)| frame))
     }
@@ -256,8 +258,10 @@ impl<F: WindowMessage> Window<F> {
             (Stage::Sent(frame, bytes), Answer::Acknowledged) if !frame.is_exactly_once() => (*bytes, true),
             (Stage::Sent(frame, bytes), Answer::Refused) if frame.is_exactly_once() => (*bytes, true),
             (Stage::Sent(frame, bytes), Answer::Received) if frame.is_exactly_once() => (*bytes, false),
-            (Stage::Released, Answer::Received) => (0, false),
-            (Stage::Released, Answer::Completed) => (0, true),
+            (Stage::Released | Stage::Dropped { is_exactly_once: true }, Answer::Received) => (0, false),
+            (Stage::Released, Answer::Completed)
+            | (Stage::Dropped { is_exactly_once: false }, Answer::Acknowledged)
+            | (Stage::Dropped { is_exactly_once: true }, Answer::Refused) => (0, true),
             _ => return Err(Unexpected),
         };
         self.bytes -= freed;
@@ -301,7 +305,7 @@ impl<F: WindowMessage> Window<F> {
         let packet_identifier = self.start(frame, bytes, tick);
         match &self.in_flight.back()?.stage {
             Stage::Sent(frame, _) => Some((packet_identifier, frame)),
-            Stage::Released => None,
+            Stage::Dropped { .. } | Stage::Released => None,
         }
     }
 
@@ -316,11 +320,30 @@ impl<F: WindowMessage> Window<F> {
         });
     }
 
+    /// Drops the frames of the messages in flight, unless they are `needed` for more than resending. The messages still
+    /// await their acknowledgements. Returns the freed bytes.
+    pub fn drop_sent_frames(&mut self, is_needed: impl Fn(&F) -> bool) -> usize {
+        let before = self.bytes;
+        for entry in &mut self.in_flight {
+            if let Stage::Sent(frame, bytes) = &entry.stage
+                && !is_needed(frame)
+            {
+                self.bytes -= bytes;
+                entry.stage = Stage::Dropped { is_exactly_once: frame.is_exactly_once() };
+            }
+        }
+        before - self.bytes
+    }
+
     /// Whether a message with QoS 2 that was sent less than `age_ticks` ago still lacks its PUBREC.
     pub fn awaits_receipt(&self, tick: u32, age_ticks: u32) -> bool {
         self.in_flight.iter().rev().any(|entry| {
             tick.wrapping_sub(entry.sent_tick) < age_ticks
-                && matches!(&entry.stage, Stage::Sent(frame, _) if frame.is_exactly_once())
+                && match &entry.stage {
+                    Stage::Sent(frame, _) => frame.is_exactly_once(),
+                    Stage::Dropped { is_exactly_once } => *is_exactly_once,
+                    Stage::Released => false,
+                }
         })
     }
 
@@ -441,6 +464,18 @@ mod tests {
         window.drop_expired(1);
         assert_eq!((window.bytes(), window.in_flight_messages(), window.waiting_messages()), (30, 2, 1));
         assert_eq!(offer(&mut window, 'e'), Offer::Queued);
+    }
+
+    #[test]
+    fn a_dropped_frame_is_not_resent_but_keeps_its_identifier() {
+        let mut window = Window::default();
+        assert_eq!(['a', 'b'].map(|name| offer(&mut window, name)), [Offer::Send(1), Offer::Send(2)]);
+        let bytes = window.bytes() / 2;
+        assert_eq!(window.drop_sent_frames(|name| *name == 'b'), bytes);
+        assert_eq!(window.overdue(100, 1).collect::<Vec<_>>(), [(2, &'b')]);
+        assert_eq!(window.answered(1, Answer::Received), Err(Unexpected));
+        assert_eq!((window.in_flight_messages(), window.answered(1, Answer::Acknowledged)), (2, Ok(())));
+        assert_eq!((window.in_flight_messages(), window.bytes()), (1, bytes));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::store::{self, Lease, StoreOptions};
 
 mod backpressure;
 mod forwarding;
+mod memory_simulation;
 mod sessions;
 mod wills;
 
@@ -78,11 +79,20 @@ impl World {
     }
 
     async fn with(passwords: VerifierSettings, lease: Option<Lease>) -> Self {
+        Self::with_limits(passwords, lease, LIMITS, 4096).await
+    }
+
+    async fn with_limits(
+        passwords: VerifierSettings,
+        lease: Option<Lease>,
+        limits: OutboxLimits,
+        payload_bytes_max: usize,
+    ) -> Self {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let shards = shard::shards(1);
         let links = FakeLinks::default();
         let forwarding = links.forwarding(BACKLOG_BYTES_MAX);
-        shard::install(0, &shards, LIMITS, Arc::clone(&forwarding), activity::report);
+        shard::install(0, &shards, limits, Arc::clone(&forwarding), activity::report);
         let foundation = Foundation::new(shards, forwarding, vec![actix_rt::Arbiter::current()], u64::MAX);
         let effects = store::Effects::new();
         let observer = foundation.observer(&effects, TopicOptions::default());
@@ -102,7 +112,7 @@ impl World {
             // A client of a fenced node waits this long.
             connect_timeout: Duration::from_secs(if lease.is_some() { 1 } else { 30 }),
             connect_bytes_max: 4096,
-            payload_bytes_max: 4096,
+            payload_bytes_max,
             properties_bytes_max: 1024,
             storing_messages_max: 10,
             topic_aliases_max: None,

@@ -14,7 +14,7 @@ use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;
-use crate::domain::memory::{COPIES_PER_READ, SMALL_UNFINISHED_BYTES, UNSENT_BYTES_MAX};
+use crate::domain::memory::{CONNECTION_BYTES, COPIES_PER_READ, SMALL_UNFINISHED_BYTES, UNSENT_BYTES_MAX};
 use crate::domain::shedding::{ConnectionMemory, PausedPublisher, SMALL_BACKLOG_BYTES};
 
 /// A connection with a large backlog is overdue after this many ticks without progress.
@@ -65,6 +65,27 @@ fn paused_publisher(outbox: &Outbox, link: &Link, time: CensusTime) -> Option<Pa
     }
     let is_sending = time.tick.wrapping_sub(outbox.deadlines.last_read_tick) < BACKLOG_TICKS_MAX;
     link.with_ahead(|ahead| ahead.state(time.is_short_of_memory))?.filter(|it| it.is_full || is_sending)
+}
+
+/// Whether a backlog needs acknowledgements to shrink, and not only a client that reads.
+fn awaits_acknowledgements(outbox: &Outbox, link: &Link) -> bool {
+    !link.write_blocked.get()
+        || outbox.acknowledgements.as_ref().is_some_and(|it| it.window.waiting_messages() > 0)
+}
+
+/// Frees the copies that a connection keeps for resending, if its acknowledgements may be behind its own messages.
+/// Those may in turn wait for this very memory. Returns the freed bytes.
+fn drop_resend_copies(outbox: &mut Outbox, link: &Link, time: CensusTime) -> usize {
+    let is_unread = link.large_packet.get() == LargePacket::Waiting
+        || paused_publisher(outbox, link, time).is_some_and(|it| it.is_full);
+    let is_sending = time.tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
+    let Some(window) = outbox.acknowledgements.as_mut().map(|state| &mut state.window) else { return 0 };
+    let is_late = is_sending && window.oldest_ticks(time.tick) >= BACKLOG_TICKS_MAX;
+    if window.bytes() as u64 <= CONNECTION_BYTES || !is_unread && !is_late {
+        return 0;
+    }
+    // Another member of a shared subscription gets its message if the connection ends.
+    window.drop_sent_frames(|frame| frame.assigned.is_some())
 }
 
 impl Holder {
@@ -129,7 +150,7 @@ impl ShardCensus {
             output_bytes,
             is_stalled,
             overdue_input_bytes: if is_packet_overdue { input_bytes } else { 0 },
-            paused: paused_publisher(outbox, link, time),
+            paused: paused_publisher(outbox, link, time).filter(|_| awaits_acknowledgements(outbox, link)),
         };
         self.holdings.extend(holding.may_be_shed().then_some((holder.target, outbox.tenant(), holding)));
         self.outbox_bytes += (sending + held) as u64;
@@ -139,6 +160,8 @@ impl ShardCensus {
         let (waits_to_read, waits_to_publish) =
             (link.large_packet.get() == LargePacket::Waiting, link.is_paused_for(PauseReason::Memory));
         let needs_credit = match waits_to_publish {
+            // A full socket drains as the client reads, whatever the client itself waits for.
+            _ if link.write_blocked.get() => false,
             true if holding.is_unread() => !holding.is_worth_reading(),
             true => holder.output.idle_ticks(tick) >= BACKLOG_TICKS_MAX,
             false => waits_to_read,
@@ -182,12 +205,16 @@ impl ShardState {
         let is_short_of_memory = self.is_short_of_memory();
         let tolerated = self.credit.tolerates_refills.then(|| Arc::clone(&self.credit.lagging_tenants));
         let plain_bytes_max = self.plain_limit();
+        let (is_scarce, mut freed_bytes) = (self.credit.prefetch_bytes_max.is_some(), 0);
         let mut holders = std::mem::take(&mut self.holders);
         holders.retain_mut(|holder| {
             let Some(outbox) = self.get(holder.target) else { return false };
             let link = outbox.link.clone().filter(|link| !link.is_closing());
             let is_refill_tolerated = tolerated.as_ref().is_some_and(|it| it.contains(&outbox.tenant()));
             let time = CensusTime { tick, ticks_without_credit, is_short_of_memory, is_refill_tolerated };
+            if let Some(link) = link.as_deref().filter(|_| is_scarce) {
+                freed_bytes += drop_resend_copies(outbox, link, time);
+            }
             outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, time));
             if !outbox.is_listed {
                 outbox.reset_send_limits(plain_bytes_max);
@@ -195,6 +222,7 @@ impl ShardState {
             outbox.is_listed
         });
         self.holders = holders;
+        self.bytes -= freed_bytes;
         census.promised_bytes += self.paid_bytes() as u64;
         census.waiters = self.credit.waiters.counts();
         self.handle().buffered_bytes.set(census.outbox_bytes);
