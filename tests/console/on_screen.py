@@ -227,6 +227,7 @@ def errors_use_the_consoles_words(it):
     browser.press("Save")
     browser.says("tick “Delete queued messages that exceed the new settings”")
     assert "--discard" not in browser.text()
+    assert browser.script("return document.querySelector('form .failure').getBoundingClientRect().top < innerHeight")
     it.inspect("discarding")
     browser.named("input", "Delete queued messages that exceed the new settings", browser.hit)
     browser.press("Save")

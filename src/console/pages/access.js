@@ -22,7 +22,7 @@ const listTokens = (signal) => getAll('/rookery/v1/tokens', 'tokens', {}, signal
 const revokeToken = (id) => change('DELETE', `/rookery/v1/tokens/${encodeURIComponent(id)}`);
 
 export async function access({ signal }) {
-  const place = make('div');
+  const place = make('div.tokens');
   const load = () => listTokens(signal);
   const changed = () => read();
   const read = await live(EVERY_S, signal, load, (tokens) => fill(place, tokenTable(tokens, changed)));

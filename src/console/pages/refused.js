@@ -142,6 +142,7 @@ function currentAdvice({ remedy, code, outlook, removedTime, entityType, entityI
   return [
     obstacle.code !== code && make('p', t('refused.now', obstacle)),
     hasRemedy && make('p', advice(obstacle.remedy, subject)),
-    nextObstacle && make('p', t('refused.then', nextObstacle), ' ', advice(nextObstacle.remedy, subject)),
+    // The card already says that a removed certificate must be replaced.
+    nextObstacle && !removedTime && make('p', t('refused.then', nextObstacle), ' ', advice(nextObstacle.remedy, subject)),
   ];
 }

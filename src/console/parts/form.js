@@ -93,6 +93,8 @@ function complain(node, place, error) {
   if (rest.length || !error.fields?.length) {
     fill(place, failure(rest.length ? Object.assign(new Error(rest.join('; ')), { status: error.status }) : error));
   }
+  // The place is below the buttons, which may be at the edge of the screen.
+  place.firstElementChild?.scrollIntoView({ block: 'nearest' });
   node.querySelector('[aria-invalid]')?.focus();
 }
 
