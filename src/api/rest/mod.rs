@@ -3,13 +3,15 @@
 //!
 //! Reading order: `routes` matches paths to methods, `request` builds the request message, and `mask` parses update
 //! masks. `response` converts responses to JSON, `failure` converts errors, and `documents` handles embedded JSON
-//! fields. `openapi` generates the OpenAPI document, with `openapi_headers`, and `pages` serves the console.
+//! fields. `openapi` generates the OpenAPI document, with `openapi_names` and `openapi_headers`, and `pages`
+//! serves the console.
 
 mod documents;
 mod failure;
 mod mask;
 mod openapi;
 mod openapi_headers;
+mod openapi_names;
 mod pages;
 mod request;
 mod response;

@@ -10,6 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
+use super::openapi_names::{operation_id, tag};
 use super::response::json_response;
 use super::routes::{ROUTES, RestRoute};
 use super::{documents, openapi_headers};
@@ -18,6 +19,10 @@ use crate::api::validate::{self, Alphabet, FieldRules, Range};
 
 /// The document's path. It needs no token, because it reveals nothing specific to this server.
 pub const PATH: &str = "/rookery/v1/openapi.json";
+
+/// Required fields without an annotation, because fleet files share their checks.
+const REQUIRED_BY_HANDLERS: [&str; 2] =
+    ["rookery.identity.v1.Authenticator.registry", "rookery.identity.v1.Authenticator.url"];
 
 static DOCUMENT: LazyLock<Bytes> =
     LazyLock::new(|| Bytes::from(SchemaWriter::default().document().to_string()));
@@ -41,9 +46,9 @@ impl SchemaWriter {
         let mut tags: BTreeMap<String, Json> = BTreeMap::new();
         for route in ROUTES.iter() {
             let service = route.method.parent_service();
-            tags.entry(service.full_name().to_owned()).or_insert_with(|| {
+            tags.entry(tag(service).to_owned()).or_insert_with(|| {
                 let description = self.comment(&service.parent_file(), service.path());
-                json!({ "name": service.full_name(), "description": description })
+                json!({ "name": tag(service), "description": description })
             });
             let operation = self.operation(route);
             paths
@@ -96,7 +101,7 @@ impl SchemaWriter {
         let answer = self.message(&method.output());
         let mut operation = json!({
             "operationId": operation_id(route),
-            "tags": [method.parent_service().full_name()],
+            "tags": [tag(method.parent_service())],
             "description": self.comment(&method.parent_service().parent_file(), method.path()),
             "parameters": parameters,
             "responses": {
@@ -110,7 +115,10 @@ impl SchemaWriter {
         });
         if route.has_body {
             let schema = self.object(&others, &rules);
-            operation["requestBody"] = json!({ "content": { "application/json": { "schema": schema } } });
+            operation["requestBody"] = json!({
+                "required": !others.is_empty(),
+                "content": { "application/json": { "schema": schema } },
+            });
         }
         if !access::needs_token(route.path.path()) {
             operation["security"] = json!([]);
@@ -145,7 +153,7 @@ impl SchemaWriter {
         json!({
             "name": name,
             "in": place,
-            "required": place == "path" || rule.is_some_and(|rule| rule.required),
+            "required": place == "path" || (!name.contains('.') && is_required(field)),
             "description": self.description(field),
             "schema": self.field(field, rule.copied()),
         })
@@ -162,7 +170,7 @@ impl SchemaWriter {
                 schema["description"] = Json::from(comment);
             }
             properties.insert(field.json_name().to_owned(), schema);
-            if rule.is_some_and(|rule| rule.required) {
+            if is_required(field) {
                 required.push(field.json_name().to_owned());
             }
         }
@@ -244,7 +252,7 @@ impl SchemaWriter {
             // Insert a placeholder first, so that recursive types terminate.
             self.schemas.insert(name.to_owned(), Json::Null);
             let fields: Vec<_> = descriptor.fields().collect();
-            // Omit validation rules. Responses use these types too, and may hold values that other methods accepted.
+            // Omit limits and patterns. Responses use these types too, and may hold values that other methods accepted.
             let mut schema = self.object(&fields, &RulesByField::new());
             schema["description"] = Json::from(self.comment(&descriptor.parent_file(), descriptor.path()));
             self.schemas.insert(name.to_owned(), schema);
@@ -279,6 +287,16 @@ type RulesByField = HashMap<String, &'static FieldRules>;
 fn rules_of(message: &MessageDescriptor) -> RulesByField {
     let fields = validate::rules_of(message).into_iter().flat_map(|rules| &rules.fields);
     fields.map(|rules| (rules.name.clone(), rules)).collect()
+}
+
+/// Whether the server rejects a message without this field.
+fn is_required(field: &FieldDescriptor) -> bool {
+    let rejects_default = |rule: &&FieldRules| {
+        let mut ranges = [&rule.size, &rule.value].into_iter().flatten();
+        rule.required || (!rule.in_oneof && ranges.any(|range| range.min > 0))
+    };
+    REQUIRED_BY_HANDLERS.contains(&field.full_name())
+        || rules_of(field.parent_message()).get(field.name()).is_some_and(rejects_default)
 }
 
 /// The range of an integer. Like [`oneof_text`], this is only described, because further schema keywords would change
@@ -320,12 +338,6 @@ fn known(name: &str) -> MessageDescriptor {
 
 fn reference(name: &str) -> Json {
     json!({ "$ref": format!("#/components/schemas/{name}") })
-}
-
-/// The full method name with underscores instead of dots. Additional bindings get a numeric suffix.
-fn operation_id(RestRoute { method, number, .. }: &RestRoute) -> String {
-    let suffix = if *number == 0 { String::new() } else { (number + 1).to_string() };
-    format!("{}_{}{suffix}", method.parent_service().full_name(), method.name()).replace('.', "_")
 }
 
 /// The schema of a well-known type that has a special JSON encoding.
@@ -427,6 +439,31 @@ mod tests {
         assert!(folder.ends_with("Exactly one of these must be set: `registryId`, `folderId`."), "{folder}");
         assert!(described("yandex.cloud.operation.Operation", "error").contains("At most one of these"));
         assert!(described("rookery.devices.v1.Command", "status").contains("`waiting`, `sent`"));
+    }
+
+    /// Generated clients let a caller omit every body, and the required fields of nested messages.
+    #[test]
+    fn required_fields_and_bodies_are_marked() {
+        let document: Json = serde_json::from_slice(&DOCUMENT).expect("JSON");
+        let operation = |path: &str, verb: &str| &document["paths"][format!("/rookery/v1/{path}")][verb];
+        let required = |path, verb| {
+            let body = &operation(path, verb)["requestBody"];
+            assert_eq!(body["required"], true, "{path}");
+            body["content"]["application/json"]["schema"]["required"].clone()
+        };
+        assert_eq!(required("messages:publish", "post"), json!(["entityId", "message"]));
+        assert_eq!(required("cluster:setLease", "post"), json!(["leaseMs"]));
+        assert_eq!(required("registries/{registryId}/alarms:mute", "post"), json!(["deviceIds", "durationS"]));
+        assert_eq!(required("authenticators/{name}", "put"), json!(["url", "registry"]));
+        assert_eq!(operation("spaces/{spaceId}/outputs/{name}:pause", "post")["requestBody"]["required"], false);
+        let message = &document["components"]["schemas"]["rookery.messages.v1.Message"];
+        assert_eq!(message["required"], json!(["topic"]));
+
+        let needs_key = |path| {
+            let parameters = operation(path, "post")["parameters"].as_array().expect("a list");
+            parameters.iter().any(|it| it["name"] == "Idempotency-Key" && it["required"] == true)
+        };
+        assert!(needs_key("devices/{deviceId}/commands:call") && !needs_key("devices/{deviceId}/commands"));
     }
 
     fn each_object<'a>(json: &'a Json, found: &mut Vec<&'a Json>) {
