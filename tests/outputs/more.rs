@@ -57,4 +57,5 @@ cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian, h
 cases!(alarm_handling in alarm_handling { while_the_old_format_is_held });
 cases!(alarm_watch in alarm_watch { while_nodes_fail });
 cases!(alertmanager in alertmanager { outages, recipes });
+cases!(tutorials in tutorials { api_clients });
 cases!(editor in editor { child_target, republish_target });

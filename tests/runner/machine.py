@@ -19,6 +19,7 @@ PYTHON = TESTS / ".venv/bin/python"
 PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
 
 # The newest releases on conda-forge.
+BUF_VERSION = "1.66.0"
 CARGO_DENY_VERSION = "0.19.0"
 GRPCURL_VERSION = "1.9.3"
 HELM_VERSION = "4.2.0"
@@ -78,6 +79,7 @@ TOOLS = {
         {"haproxy": "haproxy", "nginx": "nginx", "libnginx-mod-stream": "/usr/lib/nginx/modules/ngx_stream_module.so"}
     ),
     "browser": Tool({"chromium": "chromium", "chromium-driver": "chromedriver"}),
+    "buf": Tool(),
     "c++": Tool({"g++": "c++"}),
     "cargo-deny": Tool(),
     "certificate-authorities": Tool({"easy-rsa": "/usr/share/easy-rsa/easyrsa", "golang-cfssl": "cfssl"}),
@@ -152,7 +154,7 @@ RECOMMENDED = {
 def set_environment() -> None:
     # Debian keeps servers and `ip` out of an ordinary user's path.
     os.environ["PATH"] += f":{Path.home() / '.cargo/bin'}:/usr/sbin:/sbin"
-    for name in ("cargo-deny", "grpcurl", "helm", "mdbook", "vault"):
+    for name in ("buf", "cargo-deny", "grpcurl", "helm", "mdbook", "vault"):
         os.environ["PATH"] += f":{TESTS / '.cache' / name / 'bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
     if os.environ.get("CI"):
@@ -222,10 +224,15 @@ class Installer:
 
     def _install_other_packages(self, name: str) -> None:
         downloads: dict[str, Callable[[], bool]] = {
+            "buf": lambda: self._install_go_program(name, f"buf={BUF_VERSION}", "github.com/bufbuild/buf/cmd/buf"),
             "cargo-deny": self._install_cargo_deny,
-            "grpcurl": self._install_grpcurl,
-            "helm": lambda: bool(shutil.which("helm")) or self._install_helm(name, HELM_VERSION),
-            "helm-3": lambda: self._install_helm(name, HELM_3_VERSION),
+            "grpcurl": lambda: self._install_go_program(
+                name, f"grpcurl={GRPCURL_VERSION}", "github.com/fullstorydev/grpcurl/cmd/grpcurl"
+            ),
+            "helm": lambda: self._install_go_program(name, f"kubernetes-helm={HELM_VERSION}", "helm.sh/helm/v4/cmd/helm"),
+            "helm-3": lambda: self._install_go_program(
+                name, f"kubernetes-helm={HELM_3_VERSION}", "helm.sh/helm/v3/cmd/helm"
+            ),
             "keycloak": self._install_keycloak,
             "mdbook": self._install_mdbook,
             "vault": self._install_vault,
@@ -269,24 +276,16 @@ class Installer:
             command = from_conda_forge(f"mdbook={MDBOOK_VERSION}", home)
         return self._execute("mdBook", command).has_passed
 
-    def _install_grpcurl(self) -> bool:
-        if shutil.which("grpcurl"):
-            return True
-        home = TESTS / ".cache/grpcurl"
-        if shutil.which("micromamba"):
-            return self._execute("grpcurl", from_conda_forge(f"grpcurl={GRPCURL_VERSION}", home)).has_passed
-        package = f"github.com/fullstorydev/grpcurl/cmd/grpcurl@v{GRPCURL_VERSION}"
-        command = ["env", f"GOBIN={home / 'bin'}", "go", "install", package]
-        return self._execute("grpcurl", command).has_passed
-
-    def _install_helm(self, name: str, version: str) -> bool:
+    def _install_go_program(self, name: str, conda_package: str, go_package: str) -> bool:
+        """Without micromamba, compiles the same version."""
         home = TESTS / ".cache" / name
-        if (home / "bin/helm").exists():
+        if shutil.which(name) or (home / "bin" / Path(go_package).name).exists():
             return True
-        command = ["env", f"GOBIN={home / 'bin'}", "go", "install", f"helm.sh/helm/v{version[0]}/cmd/helm@v{version}"]
+        version = conda_package.partition("=")[2]
+        command = ["env", f"GOBIN={home / 'bin'}", "go", "install", f"{go_package}@v{version}"]
         if shutil.which("micromamba"):
-            command = from_conda_forge(f"kubernetes-helm={version}", home)
-        return self._execute(f"Helm {version}", command).has_passed
+            command = from_conda_forge(conda_package, home)
+        return self._execute(name, command).has_passed
 
     def _install_vault(self) -> bool:
         """Debian has no package."""

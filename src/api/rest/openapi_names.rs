@@ -42,7 +42,13 @@ mod tests {
             let owner = services.entry(tag(service).to_owned()).or_insert_with(|| service.clone());
             assert_eq!(owner.full_name(), service.full_name(), "two services have one tag");
         }
-        for id in ["commandCall", "commandCallByDeviceName", "outputListBySpaceId", "deviceCreate", "iamTokenCreate"] {
+        for id in [
+            "commandCall",
+            "commandCallByDeviceName",
+            "outputListBySpaceId",
+            "deviceCreate",
+            "iamTokenCreate",
+        ] {
             assert!(ids.contains(id), "{id}");
         }
     }

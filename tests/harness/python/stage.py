@@ -25,12 +25,12 @@ IS_STRICT = bool(os.environ.get("ROOKERY_TEST_STRICT"))
 PORTS = range(10_000, 30_000)
 
 
-def until(condition, what):
+def until(condition, what, patience_s=PATIENCE_S):
     """Returns the first true value of `condition`. `what` is the failure message, or a function that returns it."""
     began = time.monotonic()
     while not (value := condition()):
         waited_s = time.monotonic() - began
-        assert waited_s < PATIENCE_S, f"timed out waiting: {what() if callable(what) else what}"
+        assert waited_s < patience_s, f"timed out waiting: {what() if callable(what) else what}"
         # Most checks cost a process or a TLS handshake, so long waits check less often.
         time.sleep(min(max(0.1, waited_s / 10), 0.4))
     return value

@@ -9,7 +9,7 @@
 | `<password of NAME>` | substitutes the password that an earlier command printed |
 
 Only ports, passwords and the way to become PostgreSQL's superuser differ from the pages. Python and npm packages are
-already installed.
+already installed, except for the page on API clients, which installs its own.
 """
 
 import contextlib
@@ -21,12 +21,18 @@ import subprocess
 import sys
 
 from nodes import Node
-from stage import same, until
+from stage import CASE_S, PATIENCE_S, same, until
 from targets import PASSWORD, postgres
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # These pages need other machines, files or a browser, and have their own tests.
-TESTED_ELSEWHERE = ("operations", "migration", "tutorials/user-app.md", "tutorials/cluster.md")
+TESTED_ELSEWHERE = (
+    "operations",
+    "migration",
+    "tutorials/user-app.md",
+    "tutorials/cluster.md",
+    "integrations/api-clients.md",
+)
 SERVE = "target/debug/rookery serve --data-dir ./data\n"
 STEP = re.compile(
     r"Save this as `(?P<file>[^`]+)`:\n\n```\w+\n(?P<content>.*?)^```$"
@@ -59,8 +65,8 @@ def missing_lines(shown, printed):
 class Terminal:
     """A shell that keeps its variables and background jobs from one block to the next."""
 
-    def __init__(self, stage, environment):
-        self.stage = stage
+    def __init__(self, stage, environment, patience_s=PATIENCE_S):
+        self.stage, self.patience_s = stage, patience_s
         # The only prompt is that of `createuser`, which reads standard input when there is no terminal.
         stage.file("answers", f"{PASSWORD}\n" * 2)
         self.shell = subprocess.Popen(
@@ -87,7 +93,11 @@ class Terminal:
         output = self.stage.file(f"{name}.out", "")
         done = output.with_suffix(".done")
         print(f". ./{name}.sh <answers >{output.name} 2>&1; touch {done.name}", file=self.shell.stdin, flush=True)
-        until(lambda: done.exists() or self.shell.poll() is not None, lambda: commands + output.read_text())
+        until(
+            lambda: done.exists() or self.shell.poll() is not None,
+            lambda: commands + output.read_text(),
+            self.patience_s,
+        )
         assert done.exists(), f"this block failed:\n{commands}\n{output.read_text()}"
         return output
 
@@ -118,7 +128,7 @@ def follow(page, terminal, replacements):
 def follow_text(markdown, terminal, replacements):
     def localized(text):
         pattern = "|".join(map(re.escape, replacements))
-        return re.sub(pattern, lambda found: replacements[found[0]], text)
+        return re.sub(pattern, lambda found: replacements[found[0]], text) if pattern else text
 
     for step in STEP.finditer(markdown):
         if step["file"]:
@@ -168,3 +178,20 @@ def cluster_on_one_machine(stage):
     terminal = Terminal(stage, {"PATH": f"{binary.parent}:{os.environ['PATH']}", "HOME": str(stage.folder)})
     high, low = divmod(stage.port(), 256)
     follow(ROOT / "docs/tutorials/cluster.md", terminal, {"127.0.0.1": f"127.{high}.{low}.1"})
+
+
+def api_clients(stage):
+    """Go's generators rejected the API's files, and no page showed a gRPC client."""
+    binary = stage.folder / "bin/rookery"
+    binary.parent.mkdir()
+    binary.symlink_to(stage.program)
+    path = f"{binary.parent}:{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
+    temporary = stage.folder / "tmp"
+    temporary.mkdir()
+    own = {"PATH": path, "ROOKERY_SOURCE": str(ROOT), "TMPDIR": str(temporary)}
+    terminal = Terminal(stage, os.environ | own, CASE_S)
+    follow(ROOT / "docs/integrations/api-clients.md", terminal, {})
+    terminal.run("go vet ./proto/gen/...")
+    generated = {it.name for it in (stage.folder / "proto/gen/rookery").iterdir()}
+    public = {it.parts[-3] for it in ROOT.glob("proto/rookery/*/*/*.proto") if "google.api.http" in it.read_text()}
+    same(generated, public)
