@@ -23,9 +23,9 @@ use rookery_egress::system_roots;
 use rookery_engine::clock;
 use rookery_engine::domain::cluster_time::{EARLIEST_S, OFFSET_MAX_MS, describe_offset};
 use rookery_engine::observe::memory;
-use rookery_engine::store::clock_file::SavedClock;
+use rookery_engine::store::directory::clock_file::SavedClock;
 use rookery_engine::store::{
-    DiskReserve, STORAGE_DIRECTORY, foreign_cluster, pending_compaction_bytes, remedies,
+    DiskReserve, STORAGE_DIRECTORY, directory::foreign_cluster, directory::remedies, pending_compaction_bytes,
 };
 use rustix::process::{Resource, getrlimit};
 

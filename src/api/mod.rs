@@ -75,5 +75,5 @@ pub mod validate;
 pub mod waiting;
 pub mod warnings;
 
-pub use grpc::call::Backend;
+pub use grpc::request::Backend;
 pub use server::{ServerLimits, serve};

@@ -11,7 +11,7 @@ use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
-use rookery_engine::store::backup::QueueBackup;
+use rookery_engine::store::directory::backup::QueueBackup;
 use rookery_engine::store::{ClusterMember, Evacuation, MembershipError, PartitionRecovery};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, answer, question};

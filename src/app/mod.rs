@@ -68,7 +68,7 @@ use rookery_engine::domain::window::WindowLimits;
 use rookery_engine::net::tls::TlsSetupError;
 use rookery_engine::observe::audit_log::AuditLog;
 use rookery_engine::observe::connection_log::ConnectionLog;
-use rookery_engine::store::rejoin::PendingRejoin;
+use rookery_engine::store::directory::rejoin::PendingRejoin;
 use rookery_engine::store::{
     self, Formats, FoundingVeto, NodeStatus, OpenError, PeerOptions, Release, StoreError,
 };

@@ -15,7 +15,7 @@ use rookery_engine::domain::cluster_time::{
 };
 use rookery_engine::domain::running_time::ExpiryPause;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::clock_file::SavedClock;
+use rookery_engine::store::directory::clock_file::SavedClock;
 use rookery_engine::store::{MemberRole, Store};
 use rookery_proto::rookery::node::v1::{AskClock, NodeClock, answer, question};
 use tokio::sync::{Mutex, Notify, watch};

@@ -4,7 +4,7 @@ use std::env;
 use std::path::Path;
 use std::time::Duration;
 
-use rookery_engine::store::{self, MemberIdentity, STORAGE_DIRECTORY, rejoin};
+use rookery_engine::store::{self, MemberIdentity, STORAGE_DIRECTORY, directory::rejoin};
 
 use super::arguments::ClientArguments;
 use super::arguments::cluster::{Confirmed, RecoverArguments};

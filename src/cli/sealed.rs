@@ -14,7 +14,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
-use rookery_engine::store::backup::BackupBytes;
+use rookery_engine::store::directory::backup::BackupBytes;
 
 /// The header of an encrypted file, including the format version.
 pub const MAGIC: &[u8; 17] = b"rookery sealed 1\n";

@@ -54,8 +54,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("src/app/listeners.rs", "open"),
     ("src/app/setup/first_start.rs", "ensure_admin_token"),
     ("src/engine/store/open.rs", "open"),
-    ("src/engine/store/departure.rs", "settle_storage"),
-    ("src/engine/store/departure.rs", "judge"),
+    ("src/engine/store/directory/departure.rs", "settle_storage"),
+    ("src/engine/store/directory/departure.rs", "judge"),
     ("cluster/src/recovery/stopped.rs", "ask_if_removed"),
     ("cluster/src/membership/foreign_clusters.rs", "foreign_clusters_of"),
 ];

@@ -9,7 +9,7 @@ use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_proto::rookery::admin::v1::{self as pb, access_service_server::AccessService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::convert::token::token;
 
 /// Implements the service. The access layer has already authenticated the token.

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::alarm_listing::AlarmListing;
 use super::alarm_watch::{self, AlarmWatchItem};
-use super::call::{Backend, Call, accept, run_blocking};
+use super::request::{Backend, Call, accept, run_blocking};
 use crate::api::error::ApiError;
 use crate::api::output_reports::refresh_alarm_problems;
 use crate::api::validate::FieldViolation;

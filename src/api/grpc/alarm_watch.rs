@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tonic::Status;
 
 use super::alarm_listing::AlarmListing;
-use super::call::{Backend, Call};
+use super::request::{Backend, Call};
 use crate::api::convert::session::allowed_folders;
 use crate::api::error::ApiError;
 use crate::api::output_reports::refresh_alarm_problems;

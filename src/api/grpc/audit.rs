@@ -17,7 +17,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, limit};
+use super::request::{Backend, accept, limit};
 use crate::api::access::decision::denied;
 use crate::api::convert::session::allowed_folders;
 use crate::api::convert::{nanoseconds, timestamp};

@@ -9,7 +9,7 @@ use rookery_proto::rookery::devices::v1::{self as pb, authority_service_server::
 use rookery_proto::rookery::fleet::v1::authority_list::Entry;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, not_found, run_blocking};
+use super::request::{Backend, Call, accept, not_found, run_blocking};
 use super::revocation_report::{report, side_effects};
 use crate::api::audit::DryRunResponse;
 use crate::api::convert::authority::{authority, authority_to_pb};

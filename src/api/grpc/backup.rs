@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept};
+use super::request::{Backend, Call, accept};
 use crate::api::error::ApiError;
 use crate::api::operators::Operators;
 

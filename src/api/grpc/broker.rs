@@ -7,7 +7,7 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, accept_for, new_resource_id};
+use super::request::{Backend, accept, accept_for, new_resource_id};
 use crate::api::convert::attributes::{attributes_patch, labels, log_options_edit, log_options_of_broker};
 use crate::api::convert::broker::broker;
 use crate::api::convert::credential::{broker_certificate, broker_password};

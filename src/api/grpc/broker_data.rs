@@ -7,7 +7,7 @@ use rookery_proto::yandex::cloud::iot::broker::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::publish::ApiMessage;
 
 pub struct BrokerDataApi {

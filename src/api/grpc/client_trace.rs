@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::call::{Backend, Call};
+use super::request::{Backend, Call};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::operators::ask_all;

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::BroadcastStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking};
+use super::request::{Backend, accept, run_blocking};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, Overview, ask, find_member, member_name, select_member};

@@ -19,7 +19,7 @@ use rookery_proto::rookery::devices::v1::{self as pb, command_service_server::Co
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
-use super::call::{Backend, Call, accept, not_found};
+use super::request::{Backend, Call, accept, not_found};
 use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::access::decision::denied;
 use crate::api::audit::{AffectedResource, FailedAfterChange};

@@ -5,7 +5,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, connection_log_service_serve
 use rookery_proto::rookery::node::v1::{answer, question};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::operators::{ClusterAnswers, ask_all};
 
 /// Default number of records in a response.

@@ -15,7 +15,7 @@ use rookery_engine::verify::crl::PresentedCertificate;
 use rookery_proto::rookery::devices::v1::{self as pb, credential_service_server::CredentialService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking, space_of};
+use super::request::{Backend, accept, run_blocking, space_of};
 use crate::api::convert::authority::details;
 use crate::api::convert::{entity_type, timestamp};
 use crate::api::credential::read_certificate;

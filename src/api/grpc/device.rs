@@ -10,7 +10,7 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, accept_for, new_device_type, new_resource_id, not_found};
+use super::request::{Backend, accept, accept_for, new_device_type, new_resource_id, not_found};
 use crate::api::convert::attributes::{attributes_patch, edits, labels, topic_aliases};
 use crate::api::convert::credential::{device_certificate, device_password};
 use crate::api::convert::device::{device, monitoring_data};

@@ -10,7 +10,7 @@ use rookery_proto::rookery::fleet::v1::{self as pb, history_service_server::Hist
 use rookery_proto::rookery::node::v1::{AskHistory, NodeStep, answer, node_step::Devices, question};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, space_of};
+use super::request::{Backend, accept, space_of};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};

@@ -11,7 +11,7 @@ use rookery_proto::yandex::cloud::iam::v1::create_iam_token_request::Identity;
 use rookery_proto::yandex::cloud::iam::v1::{self as pb, iam_token_service_server::IamTokenService};
 use tonic::{Request, Response, Status};
 
-use super::call::Backend;
+use super::request::Backend;
 use crate::api::access::{check_not_expired, hash_secret};
 use crate::api::convert::timestamp;
 use crate::api::error::ApiError;

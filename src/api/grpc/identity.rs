@@ -12,7 +12,7 @@ use rookery_identity::settings::resource::IdentityKind;
 use rookery_proto::rookery::identity::v1 as pb;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept};
+use super::request::{Backend, Call, accept};
 use crate::api::convert::identity::{authenticator_to_pb, issuer_to_pb, wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
 

@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::call::accept;
+use super::request::accept;
 use crate::api::convert::attributes::topic_aliases;
 use crate::api::credential::read_certificate;
 use crate::api::device_csv;

@@ -13,7 +13,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, login_service_server::LoginS
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use super::token::fresh_secret;
 use crate::api::access::hash_secret;
 use crate::api::audit::IdentifiedCaller;

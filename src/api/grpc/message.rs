@@ -23,9 +23,9 @@ use smol_str::SmolStr;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, not_found, run_blocking};
 use super::client_trace::{self, TraceItem};
 use super::recent;
+use super::request::{Backend, accept, not_found, run_blocking};
 use crate::api::convert;
 use crate::api::error::ApiError;
 use crate::api::follow::{PublisherFilter, ViewMetadata, ViewSender, Viewer};

@@ -1,5 +1,5 @@
 //! The gRPC services, one module each. A handler validates the request, reads or changes the catalog, and responds.
-//! [`call`] has the shared helpers.
+//! [`request`] has the shared helpers.
 //!
 //! Reading order, after that:
 //! * the Yandex-compatible API: [`registry`], [`device`] and [`broker`], with their shared code in [`owned`];
@@ -21,7 +21,6 @@ pub mod authority;
 pub mod backup;
 pub mod broker;
 pub mod broker_data;
-pub mod call;
 mod client_trace;
 pub mod cluster;
 pub mod command;
@@ -49,6 +48,7 @@ pub mod queue;
 mod recent;
 pub mod registry;
 pub mod registry_data;
+pub mod request;
 pub mod retained;
 mod revocation_report;
 pub mod rollout;

@@ -8,8 +8,8 @@ use rookery_proto::rookery::admin::v1::{self as pb, node_service_server::NodeSer
 use rookery_proto::rookery::node::v1::{CreateSnapshot, Details, Undrain, answer, question};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
 use super::cluster::role;
+use super::request::{Backend, accept};
 use crate::api::error::ApiError;
 use crate::api::operators::{MemberChange, ask, find_member, member_name, select_member};
 

@@ -5,7 +5,7 @@ use rookery_engine::domain::id::OperationId;
 use rookery_proto::yandex::cloud::operation::{self as pb, operation_service_server::OperationService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, not_found};
+use super::request::{Backend, accept, not_found};
 use crate::api::convert;
 use crate::api::error::ApiError;
 

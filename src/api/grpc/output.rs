@@ -19,7 +19,7 @@ use rookery_proto::rookery::outputs::v1::list_outputs_response::UnservedExport;
 use rookery_proto::rookery::outputs::v1::{self as pb, output_service_server::OutputService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, limit, space_of};
+use super::request::{Backend, Call, accept, limit, space_of};
 use crate::api::convert::output::{
     alarm_rule_problem, dead_letter, keys_of, keys_to_pb, keys_without_header_values,
 };

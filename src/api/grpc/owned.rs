@@ -11,8 +11,8 @@ use rookery_proto::yandex::cloud::operation as pb;
 use smol_str::SmolStr;
 use tonic::{Response, Status};
 
-use super::call::{Backend, Call};
 use super::operation_filter::OperationFilter;
+use super::request::{Backend, Call};
 use crate::api::convert;
 use crate::api::credential::{hash_password, read_certificate, read_certificates};
 use crate::api::error::ApiError;

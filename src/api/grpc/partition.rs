@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use rookery_engine::store::verification::verify_all;
+use rookery_engine::store::handle::verification::verify_all;
 use rookery_proto::rookery::admin::v1::{self as pb, partition_service_server::PartitionService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::error::ApiError;
 use crate::api::operators::member_name;
 use crate::api::partitions;

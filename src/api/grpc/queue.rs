@@ -12,7 +12,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, queue_service_server::QueueS
 use rookery_proto::rookery::messages::v1::Message;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, limit, run_blocking};
+use super::request::{Backend, accept, limit, run_blocking};
 use super::session::{filter, queue_of};
 use crate::api::convert::message::queued;
 use crate::api::convert::session::SessionParts;

@@ -11,7 +11,7 @@ use rookery_proto::rookery::messages::v1 as pb;
 use rookery_proto::rookery::node::v1::{AskRecentMessages, answer, question};
 use tonic::Status;
 
-use super::call::{Backend, Call};
+use super::request::{Backend, Call};
 use crate::api::convert::{recent, timestamp};
 use crate::api::error::ApiError;
 use crate::api::operators::{ClusterAnswers, ask_all};

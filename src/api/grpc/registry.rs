@@ -11,7 +11,7 @@ use rookery_proto::yandex::cloud::operation::Operation;
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, accept_for, new_resource_id, not_found};
+use super::request::{Backend, accept, accept_for, new_resource_id, not_found};
 use crate::api::convert::attributes::{attributes_patch, labels, log_options_edit, log_options_of_registry};
 use crate::api::convert::credential::{registry_certificate, registry_password};
 use crate::api::convert::registry::{device_alias, export, registry};

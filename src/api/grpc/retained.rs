@@ -5,7 +5,7 @@ use rookery_engine::domain::id::BrokerId;
 use rookery_proto::rookery::fleet::v1::{self as pb, retained_service_server::RetainedService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::error::ApiError;
 
 pub struct RetainedApi {

@@ -17,7 +17,7 @@ use rookery_proto::rookery::devices::v1::{self as pb, rollout_service_server::Ro
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, limit, run_blocking};
+use super::request::{Backend, Call, accept, limit, run_blocking};
 use super::status::scan::{SCANS_MAX, on_own_thread};
 use crate::api::audit::DryRunResponse;
 use crate::api::convert::rollout as convert;

@@ -7,8 +7,8 @@ use rookery_engine::domain::rule::check_rules;
 use rookery_proto::rookery::fleet::v1::{self as pb, rule_service_server::RuleService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
 use super::permission_check;
+use super::request::{Backend, accept};
 use crate::api::convert::rule::{rule, rules_of_request, warnings};
 use crate::api::error::ApiError;
 use crate::api::validate::FieldViolation;

@@ -12,7 +12,7 @@ use rookery_proto::rookery::node::v1::{AskBusiest, FolderList, answer, node_traf
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, Call, accept, run_blocking, space_of};
+use super::request::{Backend, Call, accept, run_blocking, space_of};
 use crate::api::convert::session::{
     SessionParts, allowed_folders, folders_from_pb, non_empty, selected_address, traffic_rank,
 };

@@ -7,7 +7,7 @@ use rookery_engine::domain::principal::SpaceId;
 use rookery_proto::rookery::fleet::v1::{self as pb, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::convert::settings::{
     limits_to_pb, mailbox, recent_messages, refused_publish, refused_publish_to_pb, sessions_patch,
     silent_after, support_commands,

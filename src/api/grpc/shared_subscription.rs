@@ -8,7 +8,7 @@ use rookery_engine::domain::session::SessionId;
 use rookery_proto::rookery::admin::v1::{self as pb, group_service_server::GroupService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking};
+use super::request::{Backend, accept, run_blocking};
 use super::session::filter;
 use crate::api::convert::shared_subscription::{connections, members, summary};
 use crate::api::error::ApiError;

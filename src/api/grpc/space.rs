@@ -7,7 +7,7 @@ use rookery_engine::domain::resolve::{self, PublishRefusal};
 use rookery_proto::rookery::admin::v1::{self as pb, space_service_server::SpaceService};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::convert::entity_type;
 use crate::api::convert::session::SessionParts;
 use crate::api::convert::shared_subscription::highest_qos;

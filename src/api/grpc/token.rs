@@ -12,7 +12,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, token_service_server::TokenS
 use smol_str::SmolStr;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::access::hash_secret;
 use crate::api::audit::AffectedResource;
 use crate::api::convert::token::{roles, token};

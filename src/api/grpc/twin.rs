@@ -25,7 +25,7 @@ use rookery_proto::rookery::devices::v1::{self as pb, twin_service_server::TwinS
 use tokio::sync::{Mutex, Semaphore};
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use super::status::scan::SCANS_MAX;
 use super::status::time_limit::ScanTimeLimit;
 use crate::api::body::convert;

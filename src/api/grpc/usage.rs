@@ -11,7 +11,7 @@ use rookery_proto::rookery::admin::v1::{self as pb, usage_service_server::UsageS
 use rookery_proto::rookery::node::v1::NodeUsage;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, run_blocking};
+use super::request::{Backend, accept, run_blocking};
 use crate::api::audit::AffectedResource;
 use crate::api::convert::entity_type;
 use crate::api::error::ApiError;

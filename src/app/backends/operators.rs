@@ -16,7 +16,7 @@ use rookery_engine::domain::resolve::TopicOptions;
 use rookery_engine::domain::session::SessionId;
 use rookery_engine::domain::subscription::Grant;
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::backup::QueueBackup;
+use rookery_engine::store::directory::backup::QueueBackup;
 use rookery_engine::store::{self, ClusterMember, MembershipError, PartitionRecovery, Store};
 use rookery_proto::rookery::admin::v1::ClusterEvent;
 use rookery_proto::rookery::node::v1::{Answer, Question, question};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rookery_engine::store::departure::{self, DepartureOutcome};
+use rookery_engine::store::directory::departure::{self, DepartureOutcome};
 use rookery_engine::store::{OpenError, Store};
 
 /// Log filters name this target, so it does not follow the module path.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rookery_engine::store::rejoin::{self, PendingRejoin};
+use rookery_engine::store::directory::rejoin::{self, PendingRejoin};
 use rookery_engine::store::{LeaseState, Store};
 
 use super::first_start::data_dir_error;

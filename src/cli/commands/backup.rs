@@ -12,7 +12,7 @@ use rookery_engine::domain::amount::{rounded_bytes, time_text};
 use rookery_engine::domain::hex;
 use rookery_engine::input::file::expand;
 use rookery_engine::input::text;
-use rookery_engine::store::backup::{
+use rookery_engine::store::directory::backup::{
     self, BackupContent, BackupError, BackupOrigin, BackupSource, RestoreOptions, RestoredContent,
 };
 use rookery_engine::store::{FileOwner, Formats, PacedWriter, Recovered, STORAGE_DIRECTORY};

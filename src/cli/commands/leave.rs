@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rookery_engine::clock;
-use rookery_engine::store::departure;
+use rookery_engine::store::directory::departure;
 use serde_json::json;
 
 use self::retry::is_retryable;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rookery_engine::domain::timestamp::Timestamp;
-use rookery_engine::store::backup::BackupOrigin;
+use rookery_engine::store::directory::backup::BackupOrigin;
 
 use crate::error::{CliError, using};
 use crate::output::value::Value;
@@ -155,7 +155,7 @@ fn is_one(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rookery_engine::store::backup::HistoryPoint;
+    use rookery_engine::store::directory::backup::HistoryPoint;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::shard::holders::{MemoryVerdict, ShardCensus};
+use crate::actors::shard::backpressure::buffered_connections::{MemoryVerdict, ShardCensus};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::traffic::TenantKey;
 use crate::budget::MemoryAllowance;

@@ -131,7 +131,7 @@ pub enum OpenError {
 impl OpenError {
     /// Adds the way back to an error about the directory `storage`. Blocks on disk.
     pub fn with_remedy(error: ClusterStartError, storage: &std::path::Path) -> Self {
-        match super::remedies::for_error(&error, storage) {
+        match super::directory::remedies::for_error(&error, storage) {
             Some(remedy) => Self::Advised { error: Box::new(error), remedy },
             None => Self::Start(error),
         }

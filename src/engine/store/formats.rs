@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::catalog::CatalogHandle;
 use super::error::StoreError;
 use super::features::Feature;
+use super::handle::catalog::CatalogHandle;
 use crate::clock;
 use crate::domain::catalog::{
     AlarmChange, Change, Command, IdentityChange, OutputChange, UpdateBroker, UpdateRegistry,

@@ -16,9 +16,9 @@ use rookery_cluster::NodeStatus;
 use rookery_thresholds::Threshold;
 use tokio::sync::watch;
 
-use super::catalog::CatalogHandle;
 use super::duty::Background;
 use super::error::StoreError;
+use super::handle::catalog::CatalogHandle;
 use super::queues::Queues;
 use super::queues::destinations::{SubscriberIndex, partitions_of_topic, pending_partitions};
 use crate::clock;

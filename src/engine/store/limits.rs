@@ -11,9 +11,9 @@ use std::{fs, io};
 use rookery_cluster::{Lease, MemberIdentity, create_directory, write_atomically};
 use tokio::sync::watch;
 
-use super::catalog::CatalogHandle;
 use super::duty::{Background, until_stored};
 use super::error::StoreError;
+use super::handle::catalog::CatalogHandle;
 use crate::domain::catalog::Command;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};
 

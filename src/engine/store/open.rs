@@ -13,19 +13,19 @@ use rookery_cluster::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::catalog::CatalogHandle;
-use super::certificates;
+use super::directory::rejoin;
 use super::duty::Background;
 use super::error::OpenError;
+use super::handle::catalog::CatalogHandle;
 use super::isolation::SpoolSweeper;
-use super::leading::{EMPTY_COMMAND, LeaderDuties};
+use super::leader::leading::{EMPTY_COMMAND, LeaderDuties};
+use super::leader::silence::SilenceReview;
 use super::limits::{ConfiguredLimits, QuotaRecord};
+use super::migrations::certificates;
+use super::migrations::strictness;
 use super::queues::destinations::SubscriberIndex;
 use super::queues::{QueueDirectory, QueueSignals, Queues};
-use super::rejoin;
 use super::replica::{ApplyObserver, CatalogReplica};
-use super::silence::SilenceReview;
-use super::strictness;
 use crate::domain::memory::{queue_cache_bytes_max, unsaved_queue_bytes_max};
 use crate::domain::placement::StorageSettings;
 use crate::domain::quota::{CatalogLimits, QuotaKeys};

@@ -10,9 +10,9 @@ use rookery_cluster::{Formats, NodeChange, Replica, RestoreError, SnapshotView};
 use rookery_thresholds::Threshold;
 
 use super::features::FORMAT_5;
+use super::handle::waits::Waits;
 use super::hashing::{StateHasher, is_agreed_index};
 use super::snapshot_memory::SnapshotMemory;
-use super::waits::Waits;
 use super::wire::{self, SnapshotError};
 use crate::clock;
 use crate::domain::catalog::{Catalog, Event, LogPosition, Outcome, Rejection};

@@ -43,7 +43,7 @@ use super::{conflict, report, superseded};
 use crate::api::convert::fleet::Context;
 use crate::api::convert::identity::{wanted_authenticator, wanted_issuer};
 use crate::api::error::ApiError;
-use crate::api::grpc::call::{Backend, run_blocking};
+use crate::api::grpc::request::{Backend, run_blocking};
 use crate::api::validate::FieldViolation;
 use rookery_engine::domain::token::ApiAction;
 

@@ -26,7 +26,7 @@ use crate::api::convert::identity::{
     authenticator_settings, authenticator_without_header_values, issuer_settings,
 };
 use crate::api::convert::output::{keys_to_pb, keys_without_header_values};
-use crate::api::grpc::call::run_blocking;
+use crate::api::grpc::request::run_blocking;
 
 /// The number of devices per page.
 const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);

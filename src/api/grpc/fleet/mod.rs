@@ -43,7 +43,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::author::Author;
 pub(super) use self::superseded::may_be_outdated;
-use super::call::{Backend, accept};
+use super::request::{Backend, accept};
 use crate::api::access::Caller;
 use crate::api::peer::{self, Peer};
 

@@ -8,7 +8,7 @@ use tonic::Status;
 use super::apply::{self, Answers, ApplyRequests};
 use super::author::Author;
 use crate::api::error::ApiError;
-use crate::api::grpc::call::Backend;
+use crate::api::grpc::request::Backend;
 use crate::api::validate::FieldViolation;
 
 /// The limit of most file systems.

@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::events::{DiagnosedIdentity, log_begins_at, reason};
 use crate::api::error::ApiError;
-use crate::api::grpc::call::{Backend, run_blocking, space_of};
+use crate::api::grpc::request::{Backend, run_blocking, space_of};
 use crate::diagnosis::language::{self, Language};
 use crate::diagnosis::message::refused_message;
 use crate::diagnosis::{DeviceFacts, Finding, diagnose};

@@ -22,8 +22,8 @@ use super::events::{DiagnosedIdentity, anonymous_login_at, log_begins_at, reason
 use super::scan::on_own_thread;
 use crate::api::convert;
 use crate::api::error::ApiError;
-use crate::api::grpc::call::{Backend, Call};
 use crate::api::grpc::recent;
+use crate::api::grpc::request::{Backend, Call};
 use crate::api::operators::ClusterAnswers;
 use crate::api::queue_reports::QueueReports;
 use crate::diagnosis::alarms::AlarmFacts;

@@ -34,7 +34,7 @@ use rookery_proto::rookery::node::v1::{answer, question};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::call::{Backend, accept, limit, run_blocking};
+use super::request::{Backend, accept, limit, run_blocking};
 use crate::api::convert;
 use crate::api::convert::session::SessionParts;
 

@@ -7,7 +7,7 @@ use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::node::v1::{AskWarnings, answer, question};
 use tonic::Status;
 
-use crate::api::grpc::call::{Backend, run_blocking};
+use crate::api::grpc::request::{Backend, run_blocking};
 use crate::api::operators::{ClusterAnswers, ask_all};
 use crate::api::output_reports::refresh_alarm_problems;
 use crate::api::queue_reports::QueueReports;

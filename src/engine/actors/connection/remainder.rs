@@ -17,7 +17,7 @@ use tokio::task::unconstrained;
 
 use super::{ConnectionActor, Flow, Phase};
 use crate::actors::close::CloseReason;
-use crate::actors::shard::deferred_lists::DeferredLists;
+use crate::actors::shard::backpressure::deferred_lists::DeferredLists;
 use crate::actors::shard::{self, ShardState};
 use crate::domain::catalog::Moment;
 use crate::mqtt::frame::{Frame, FrameLimits, next_frame};

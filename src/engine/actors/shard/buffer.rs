@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::weight::extrapolated_weight;
+use super::backpressure::weight::extrapolated_weight;
 use crate::actors::message::LargePayload;
 use crate::domain::connection_event::Cause;
 use crate::domain::principal::Principal;

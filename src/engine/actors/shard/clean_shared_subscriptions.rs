@@ -332,7 +332,7 @@ impl CleanSharedSubscriptions<'_> {
 mod tests {
     use super::*;
     use crate::actors::address::slot::OutboxSlot;
-    use crate::actors::shard::memory_tests::SmallNode;
+    use crate::actors::shard::backpressure::memory_tests::SmallNode;
     use crate::actors::space::traffic::TenantKey;
     use crate::domain::id::BrokerId;
     use crate::domain::principal::Principal;

@@ -13,12 +13,12 @@ use std::time::Duration;
 use rookery_background::task;
 use tokio::task::JoinHandle;
 
+use super::backpressure::waiters::ConnectionWork;
 use super::buffer::OutputBuffer;
 use super::inbox::Control;
 use super::link::{Link, WriteMode};
 use super::pause::PauseReason;
 use super::state::ShardState;
-use super::waiters::ConnectionWork;
 use super::wheel::TICK_MS;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::actors::close::CloseReason;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::weight::share_of;
+use super::backpressure::weight::share_of;
 use super::wheel::TICK_MS;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::message::{

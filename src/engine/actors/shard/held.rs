@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use super::backpressure::weight::extrapolated_weight;
 use super::frame::{AcknowledgedFrame, SharedPayload};
-use super::weight::extrapolated_weight;
 use crate::domain::window::WindowMessage as _;
 
 /// The messages held for one connection.

@@ -11,9 +11,9 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use super::backpressure::buffered_connections::{MemoryVerdict, ShardCensus};
 use super::counters::{Counter, ShardCounters};
 use super::frame::{AcknowledgedFrame, SharedPayload, encode_acknowledged_for_member, is_plain_for};
-use super::holders::{MemoryVerdict, ShardCensus};
 use super::meter::MeterPage;
 use super::pause::PauseReason;
 use super::plain_assignment::PlainAssignment;

@@ -4,9 +4,9 @@ use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::rc::Rc;
 use std::task::Waker;
 
+use super::backpressure::waiters::{ConnectionWork, CreditClaim};
 use super::buffer::Transport;
 use super::pause::PauseReason;
-use super::waiters::{ConnectionWork, CreditClaim};
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;

@@ -10,9 +10,7 @@
 //!   link that does not read has a reason for its [`pause`].
 //! - [`delivery`] fills outboxes and the [`flusher`] drains them. [`holding`] delays live messages ([`held`]) for new
 //!   subscriptions, and [`acknowledgement`] tracks QoS 1 and 2.
-//! - [`transfer`] reaches the [`inbox`] of another shard. [`intake`] delivers what arrives, or keeps it as [`arrears`].
-//!   [`deferred_lists`] limits what a closing connection leaves there.
-//! - [`forwarding`] reaches other nodes, and holds back the publishers of [`paused_tenants`].
+//! - [`transfer`] reaches the [`inbox`] of another shard, and [`forwarding`] reaches other nodes.
 //! - [`queueing`] submits [`batches`] to the queue partitions, as urgently as [`publish_pace`] decides.
 //! - There are four delivery [`components`]. [`session_feeds`] delivers the queues of persistent sessions, and
 //!   [`numbering`] deduplicates their QoS 2 publishes. [`clean_shared_subscriptions`] and
@@ -24,9 +22,7 @@
 //! - [`deadline`] runs timeouts on a timer [`wheel`]. [`wills`] tracks [`sent_wills`], and [`fence`] handles a lost
 //!   lease. [`revocation_scan`] closes connections with revoked certificates.
 //! - [`counters`], [`sampler`] with its [`sample`], [`meter`] and [`backlog`] provide metrics.
-//! - [`credit`] spends the memory budget, and serves the [`waiters`]. [`reading`] applies it to incoming packets.
-//! - A [`census`] finds the [`weight`] of the [`holders`] of memory for each measurement.
-//! - [`receive_buffers`] and [`send_limits`] account for the kernel's buffers.
+//! - [`backpressure`] makes work wait while memory is short.
 //! - [`taps`] traces the packets of selected connections, and [`recording`] keeps the last messages of devices.
 //!
 //! Imports point one way: a file either defines data that [`state`] holds, or adds methods to the state.
@@ -36,56 +32,45 @@
 //! no lock.
 
 mod acknowledgement;
-mod arrears;
 mod backlog;
+pub mod backpressure;
 mod batches;
 pub mod buffer;
-mod census;
 mod clean_shared_subscriptions;
 mod command_gate;
 mod commands;
 mod components;
 pub mod counters;
-mod credit;
 mod deadline;
-pub mod deferred_lists;
 pub mod delivery;
 mod fence;
 pub mod flusher;
 mod forwarding;
 pub mod frame;
 pub mod held;
-pub mod holders;
 mod holding;
 pub mod inbox;
-mod intake;
 pub mod link;
 pub mod meter;
 mod numbering;
 pub mod outbox;
 mod pacing;
 pub mod pause;
-mod paused_tenants;
 mod pending_command;
 mod persistent_shared_subscriptions;
 mod plain_assignment;
 mod publish_pace;
 mod queueing;
-mod reading;
-mod receive_buffers;
 mod recording;
 mod resumption;
 mod revocation_scan;
 mod sample;
 mod sampler;
-mod send_limits;
 pub mod sent_wills;
 mod session_feeds;
 pub mod state;
 mod taps;
 mod transfer;
-pub mod waiters;
-mod weight;
 pub mod wheel;
 mod wills;
 
@@ -137,14 +122,6 @@ pub fn shards(count: u16) -> Shards {
 }
 
 #[cfg(test)]
-mod arrears_tests;
-#[cfg(test)]
-mod fairness_tests;
-#[cfg(test)]
-mod memory_tests;
-#[cfg(test)]
 mod pause_tests;
-#[cfg(test)]
-mod socket_tests;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::backpressure::weight::extrapolated_weight;
 use super::buffer::OutputBuffer;
 use super::frame::AcknowledgedFrame;
 use super::held::Held;
@@ -13,7 +14,6 @@ use super::inbox::Inspection;
 use super::link::{Link, ResponseGate};
 use super::meter::ConnectionMeters;
 use super::publish_pace::PublishPace;
-use super::weight::extrapolated_weight;
 use super::wheel::TICK_MS;
 use crate::actors::close::CloseReason;
 use crate::actors::space::traffic::{Presence, TenantKey};
@@ -245,7 +245,7 @@ pub struct Deadlines {
     pub read_tick_at_redelivery: Option<u32>,
 }
 
-/// How the [limits of an outbox](super::send_limits) differ from the configured ones.
+/// How the [limits of an outbox](super::backpressure::send_limits) differ from the configured ones.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SendLimits {
     /// Up to this many unwritten bytes, a QoS 0 message fits without a look at the other fields.

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use super::backpressure::waiters::ConnectionWork;
 use super::batches::{SharedSubscriptionConsumer, SharedSubscriptionContext};
 use super::frame::{AcknowledgedFrame, MemberPacket, encode_for_member};
 use super::inbox::{Control, SLOW_AFTER_S, TakenPage};
 use super::outbox::{Outbox, TakenFrom, TakenMessage};
 use super::state::ShardState;
-use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::message::{AssignedMessage, OutgoingMessage};
 use crate::actors::space::shared_subscriptions::{ConnectedMember, LiveSharedSubscriptions};

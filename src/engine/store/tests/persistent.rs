@@ -35,7 +35,7 @@ use crate::mqtt::qos::QoS;
 use crate::store::hashing::{hash_of, state_hash};
 use crate::store::isolation::exceeds_share;
 use crate::store::queues::destinations::{SubscriberIndex, pending_partitions};
-use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreOptions, backup, wire};
+use crate::store::{CatalogHandle, Effects, FORMATS, NoPeers, Store, StoreOptions, directory::backup, wire};
 
 pub(super) fn configure(expiry_s: u32) -> Change {
     let sessions = SpaceSettingsPatch {

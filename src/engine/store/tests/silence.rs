@@ -7,7 +7,7 @@ use crate::domain::catalog::{
     AttributesPatch, Catalog, Change, Command, SilenceChange, SpaceSettingsPatch, UpdateRegistry,
 };
 use crate::domain::id::RegistryId;
-use crate::store::{FORMATS, STORAGE_DIRECTORY, backup};
+use crate::store::{FORMATS, STORAGE_DIRECTORY, directory::backup};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_restarts_the_timers_of_a_cluster_without_partitions() {

@@ -19,7 +19,7 @@ use crate::domain::queue::state::QueueState;
 use crate::domain::queue::{QueueId, QueuePosition};
 use crate::store::wire::queue::{self as wire, PageItem};
 
-const LOG_TARGET: &str = "rookery::store::recovery";
+const LOG_TARGET: &str = "rookery::store::leader::recovery";
 /// The tree is flushed after this many bytes, which bounds the memory of a salvage.
 const UNFLUSHED_BYTES_MAX: usize = 16 << 20;
 /// Every recovery raises the partition's shift by at least this much, and no page key gets this high.

@@ -13,7 +13,7 @@ use crate::domain::queue::command::{QueueBatch, QueueCommand};
 use crate::domain::queue::{QueueAddress, QueuedMessage};
 use crate::mqtt::qos::QoS;
 use crate::store::Urgency;
-use crate::store::verification::{self, PartitionVerification};
+use crate::store::handle::verification::{self, PartitionVerification};
 
 const ORIGINAL: &[u8] = b"the original payload";
 /// Large enough that a digest needs a background job.
