@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use prost_reflect::MethodDescriptor;
 use rookery_engine::budget::MemoryBudget;
-use rookery_engine::budget::queue::{AdmittedWork, HoldQueue};
+use rookery_engine::budget::queue::{AdmittedWork, ReservationQueue};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::Status;
@@ -58,13 +58,13 @@ fn is_listing(method: &MethodDescriptor) -> bool {
 /// Makes listings and large requests wait for their memory.
 #[derive(Clone)]
 pub struct Admission {
-    queue: Arc<HoldQueue>,
+    queue: Arc<ReservationQueue>,
     request_bytes_max: usize,
 }
 
 impl Admission {
     pub fn new(budget: &Arc<MemoryBudget>, request_bytes_max: usize) -> Self {
-        Self { queue: Arc::new(HoldQueue::new(budget)), request_bytes_max }
+        Self { queue: Arc::new(ReservationQueue::new(budget)), request_bytes_max }
     }
 
     /// What a call can need. `None` if the call never waits.
@@ -148,7 +148,7 @@ type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 struct GatedBody {
     inner: Body,
     demand: CallDemand,
-    queue: Arc<HoldQueue>,
+    queue: Arc<ReservationQueue>,
     /// Passes the hold to the call's future, which outlives the body. `None` once the call has queued.
     sender: Option<oneshot::Sender<AdmittedWork>>,
     /// Yields the frame that was read last, once the call is admitted.

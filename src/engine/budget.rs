@@ -2,8 +2,8 @@
 //!
 //! Only measured memory decides how much work may start. Each measurement renews the *credit*, which work spends by
 //! estimates and never gets back, so errors do not accumulate. Work that needs much memory for a short time takes a
-//! [`MemoryHold`] instead, and work that allocates only after a later measurement keeps a [`MemoryPromise`].
-//! Work of one kind waits for its holds in a [`queue`].
+//! [`MemoryReservation`] instead, and work that allocates only after a later measurement keeps a [`MemoryPromise`].
+//! Work of one kind waits for its reservations in a [`queue`].
 
 pub mod queue;
 
@@ -22,8 +22,8 @@ pub struct MemoryAllowance {
     pub credit_bytes: u64,
     /// The next measurement is due once this many bytes are spent.
     pub measure_after_bytes: u64,
-    /// The total of all [`MemoryHold`]s.
-    pub held_bytes_max: u64,
+    /// The total of all [`MemoryReservation`]s.
+    pub reserved_bytes_max: u64,
     /// The bytes that may be spent beyond the credit, by work that needs none.
     pub overdraft_bytes_max: usize,
 }
@@ -47,11 +47,11 @@ pub struct MemoryBudget {
     /// Below this credit, all messages wait for the next measurement.
     credit_min: AtomicI64,
     renewed: Notify,
-    held: AtomicU64,
+    reserved: AtomicU64,
     promised: AtomicU64,
-    held_max: AtomicU64,
-    /// Notified when a hold has ended, or the limit of holds may have risen.
-    room_to_hold: Notify,
+    reserved_max: AtomicU64,
+    /// Notified when a reservation has ended, or the limit of reservations may have risen.
+    room_to_reserve: Notify,
     /// The latest proposal, and the number of proposals so far.
     receive_limit: Mutex<ReceiveLimit>,
     receive_proposals: AtomicU64,
@@ -65,10 +65,10 @@ impl Default for MemoryBudget {
             measurement_due: Notify::new(),
             credit_min: AtomicI64::new(i64::MIN),
             renewed: Notify::new(),
-            held: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
             promised: AtomicU64::new(0),
-            held_max: AtomicU64::new(u64::MAX),
-            room_to_hold: Notify::new(),
+            reserved_max: AtomicU64::new(u64::MAX),
+            room_to_reserve: Notify::new(),
             receive_limit: Mutex::default(),
             receive_proposals: AtomicU64::new(0),
         }
@@ -86,9 +86,9 @@ impl MemoryBudget {
         self.measure_at.store(credit - signed(allowance.measure_after_bytes).max(1), Ordering::Relaxed);
         self.credit.store(credit, Ordering::Relaxed);
         self.credit_min.store(-signed(allowance.overdraft_bytes_max), Ordering::Relaxed);
-        self.held_max.store(allowance.held_bytes_max, Ordering::Relaxed);
+        self.reserved_max.store(allowance.reserved_bytes_max, Ordering::Relaxed);
         self.renewed.notify_waiters();
-        self.room_to_hold.notify_waiters();
+        self.room_to_reserve.notify_waiters();
     }
 
     /// Tells the shards that a measurement has found large socket buffers.
@@ -103,9 +103,9 @@ impl MemoryBudget {
         (std::mem::replace(seen, proposals) != proposals).then(|| *self.receive_limit.lock())
     }
 
-    /// The total of all [`MemoryHold`]s.
-    pub fn held_bytes(&self) -> u64 {
-        self.held.load(Ordering::Relaxed)
+    /// The total of all [`MemoryReservation`]s.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.reserved.load(Ordering::Relaxed)
     }
 
     /// The bytes that may still be spent; 0 if the credit is overdrawn.
@@ -157,46 +157,47 @@ impl MemoryBudget {
         self.promised.load(Ordering::Relaxed)
     }
 
-    /// Holds memory whether or not it fits. Each kind of work has one runner that never waits.
-    pub fn hold(self: &Arc<Self>, bytes: u64) -> MemoryHold {
-        self.held.fetch_add(bytes, Ordering::Relaxed);
-        MemoryHold { budget: Arc::clone(self), bytes }
+    /// Reserves memory whether or not it fits. Each kind of work has one runner that never waits.
+    pub fn reserve(self: &Arc<Self>, bytes: u64) -> MemoryReservation {
+        self.reserved.fetch_add(bytes, Ordering::Relaxed);
+        MemoryReservation { budget: Arc::clone(self), bytes }
     }
 
-    /// Holds memory if it fits beside the other holds.
-    pub fn try_hold(self: &Arc<Self>, bytes: u64) -> Option<MemoryHold> {
-        let max = self.held_max.load(Ordering::Relaxed);
-        let fitting = |held: u64| held.checked_add(bytes).filter(|total| *total <= max);
-        self.held.try_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
-        Some(MemoryHold { budget: Arc::clone(self), bytes })
+    /// Reserves memory if it fits beside the other reservations.
+    pub fn try_reserve(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
+        let max = self.reserved_max.load(Ordering::Relaxed);
+        let fitting = |reserved: u64| reserved.checked_add(bytes).filter(|total| *total <= max);
+        self.reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
+        Some(MemoryReservation { budget: Arc::clone(self), bytes })
     }
 
-    /// Holds memory as soon as it fits. Every waiter wakes up when a hold ends, so callers should queue before this.
-    pub async fn hold_when_room(self: &Arc<Self>, bytes: u64) -> MemoryHold {
+    /// Reserves memory as soon as it fits. Every waiter wakes up when a reservation ends, so callers should queue
+    /// before this.
+    pub async fn reserve_when_room(self: &Arc<Self>, bytes: u64) -> MemoryReservation {
         loop {
-            let mut room = pin!(self.room_to_hold.notified());
+            let mut room = pin!(self.room_to_reserve.notified());
             room.as_mut().enable();
-            if let Some(hold) = self.try_hold(bytes) {
-                return hold;
+            if let Some(reservation) = self.try_reserve(bytes) {
+                return reservation;
             }
             room.await;
         }
     }
 }
 
-/// Memory that running work needs. Never keep a hold while waiting for a client, a target or a message.
+/// Memory that running work needs. Never keep a reservation while waiting for a client, a target or a message.
 #[derive(Debug)]
-pub struct MemoryHold {
+pub struct MemoryReservation {
     budget: Arc<MemoryBudget>,
     bytes: u64,
 }
 
-impl Drop for MemoryHold {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.budget.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
         // The allocator may keep the pages, which only a measurement shows.
         self.budget.charge(usize::try_from(self.bytes).unwrap_or(usize::MAX) / 4);
-        self.budget.room_to_hold.notify_waiters();
+        self.budget.room_to_reserve.notify_waiters();
     }
 }
 
@@ -248,7 +249,7 @@ mod tests {
         budget.renew(MemoryAllowance {
             credit_bytes,
             measure_after_bytes,
-            held_bytes_max: 100,
+            reserved_bytes_max: 100,
             overdraft_bytes_max: 10,
         });
         budget
@@ -280,7 +281,7 @@ mod tests {
         budget.renew(MemoryAllowance {
             credit_bytes: 0,
             measure_after_bytes: 1,
-            held_bytes_max: 0,
+            reserved_bytes_max: 0,
             overdraft_bytes_max: 0,
         });
         assert!(waiting.now_or_never().is_some());
@@ -298,12 +299,12 @@ mod tests {
     }
 
     #[test]
-    fn holds_wait_for_each_other_but_not_for_credit() {
+    fn reservations_wait_for_each_other_but_not_for_credit() {
         let budget = budget(0, 1);
-        let first = budget.try_hold(60).unwrap();
-        let mut second = pin!(budget.hold_when_room(60));
+        let first = budget.try_reserve(60).unwrap();
+        let mut second = pin!(budget.reserve_when_room(60));
         assert!(second.as_mut().now_or_never().is_none());
-        let runner = budget.hold(500);
+        let runner = budget.reserve(500);
         drop(first);
         assert!(second.as_mut().now_or_never().is_none());
         drop(runner);

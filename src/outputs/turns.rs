@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rookery_engine::budget::MemoryBudget;
-use rookery_engine::budget::queue::HoldQueue;
+use rookery_engine::budget::queue::ReservationQueue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::budget::{BYTES_MAX, with_peak_bytes};
@@ -66,7 +66,7 @@ impl ValueMemory {
 pub(crate) struct RenderThreads {
     running: TurnQueue,
     backlogged: TurnQueue,
-    memory: HoldQueue,
+    memory: ReservationQueue,
 }
 
 impl RenderThreads {
@@ -74,7 +74,7 @@ impl RenderThreads {
         Self {
             running: TurnQueue::default(),
             backlogged: TurnQueue::default(),
-            memory: HoldQueue::new(budget),
+            memory: ReservationQueue::new(budget),
         }
     }
 
@@ -113,6 +113,6 @@ mod tests {
         assert_eq!([10, 1000, 1 << 30].map(|it| values.expected(it)), [5000, 32_000, BYTES_MAX]);
         let (threads, shared) = (RenderThreads::new(&budget), Arc::clone(&budget));
         assert_eq!(threads.run(false, 5000, move || shared.held_bytes()).await, Some(5000));
-        assert_eq!(budget.held_bytes(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 }

@@ -28,15 +28,15 @@ fn grpc(path: &str, bytes: u32) -> Request<Body> {
 
 /// Makes the calls at once, with handlers that take `handler_s`. Returns when each call ended, and its error.
 async fn outcomes(
-    held_bytes_max: usize,
+    reserved_bytes_max: usize,
     handler_s: u64,
     requests: impl IntoIterator<Item = Request<Body>>,
 ) -> Vec<(u64, Option<Code>)> {
-    let (budget, held_bytes_max) = (Arc::new(MemoryBudget::default()), held_bytes_max as u64);
+    let (budget, reserved_bytes_max) = (Arc::new(MemoryBudget::default()), reserved_bytes_max as u64);
     budget.renew(MemoryAllowance {
         credit_bytes: 0,
         measure_after_bytes: 1,
-        held_bytes_max,
+        reserved_bytes_max,
         overdraft_bytes_max: usize::MAX,
     });
     let handler = move |request: Request<Body>| async move {
@@ -57,12 +57,12 @@ async fn outcomes(
     };
     let call = |request| admission.call(request, |it| handler(it).boxed()).map(outcome);
     let outcomes = join_all(requests.into_iter().map(call)).await;
-    assert_eq!(budget.held_bytes(), 0);
+    assert_eq!(budget.reserved_bytes(), 0);
     outcomes
 }
 
-async fn ends(held_bytes_max: usize, handler_s: u64, requests: Vec<Request<Body>>) -> Vec<u64> {
-    let outcomes = outcomes(held_bytes_max, handler_s, requests).await;
+async fn ends(reserved_bytes_max: usize, handler_s: u64, requests: Vec<Request<Body>>) -> Vec<u64> {
+    let outcomes = outcomes(reserved_bytes_max, handler_s, requests).await;
     assert!(outcomes.iter().all(|(_, error)| error.is_none()), "{outcomes:?}");
     outcomes.into_iter().map(|(end, _)| end).collect()
 }

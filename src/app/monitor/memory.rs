@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_engine::actors::environment::Environment;
-use rookery_engine::actors::memory_control::{NodeCensus, StorageWork};
+use rookery_engine::actors::memory_control::{NodeScan, StorageWork};
 use rookery_engine::actors::shard::Control;
 use rookery_engine::clock;
 use rookery_engine::domain::amount::rounded_bytes;
@@ -46,19 +46,19 @@ pub async fn watch(
     loop {
         let started = clock::monotonic();
         let is_renewal = is_requested || started - renewed_at >= RENEWAL_INTERVAL;
-        let census = if is_renewal { Some(NodeCensus::take(shards).await) } else { None };
+        let scan = if is_renewal { Some(NodeScan::take(shards).await) } else { None };
         // Reusing freed pages is cheaper than returning them, so that is done only if they could make a difference.
         let needs_purge = move |it: MemoryUse| it.room_for_data() == 0 || is_renewal && it.is_low();
         let measuring = Arc::clone(&monitor);
         let memory = spawn_blocking(move || measuring.measure_memory(needs_purge)).await?;
         read_ahead.fit_into(memory);
-        if let Some(census) = census {
+        if let Some(scan) = scan {
             let storage = StorageWork {
                 snapshot_bytes: catalog.bytes_held_by_snapshot(),
                 queue_command_bytes: queues.pending_bytes(),
             };
             let spill_bytes = || monitor.spill_bytes(memory);
-            let waiters = census.renew_budget(shards, memory, storage, outboxes_bytes_max, spill_bytes);
+            let waiters = scan.renew_budget(shards, memory, storage, outboxes_bytes_max, spill_bytes);
             environment.spaces.memory_waits.note(waiters, started);
             renewed_at = started;
         }

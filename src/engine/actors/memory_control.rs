@@ -1,4 +1,4 @@
-//! Turns a measurement of the node's memory and a census of all shards into a new budget. See "Memory budget" in
+//! Turns a measurement of the node's memory and a buffer scan of all shards into a new budget. See "Memory budget" in
 //! `src/engine/DESIGN.md`.
 
 use std::collections::HashMap;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
-use crate::actors::shard::backpressure::buffered_connections::{MemoryVerdict, ShardCensus};
+use crate::actors::shard::backpressure::buffered_connections::{ShardLimits, ShardScan};
 use crate::actors::shard::{Control, Shards};
 use crate::actors::space::traffic::TenantKey;
 use crate::budget::MemoryAllowance;
@@ -22,7 +22,7 @@ use crate::domain::shedding::{
 };
 
 /// How long a measurement waits for a busy shard.
-const CENSUS_WAIT: Duration = Duration::from_secs(1);
+const SCAN_WAIT: Duration = Duration::from_secs(1);
 /// The outboxes are counted again after at least this many bytes of work, however near they are to their total limit.
 const RECOUNT_BYTES_MIN: u64 = 1 << 20;
 
@@ -35,25 +35,25 @@ pub struct StorageWork {
     pub queue_command_bytes: u64,
 }
 
-/// The census of each shard; `None` for a shard that has not answered.
-pub struct NodeCensus(Vec<Option<ShardCensus>>);
+/// The buffer scan of each shard; `None` for a shard that has not answered.
+pub struct NodeScan(Vec<Option<ShardScan>>);
 
-impl NodeCensus {
-    /// Asks all shards. Take the census before the measurement, because the census takes longer.
+impl NodeScan {
+    /// Asks all shards. Take the buffer scan before the measurement, because the buffer scan takes longer.
     pub async fn take(shards: &Shards) -> Self {
         let asked = shards.iter().map(|shard| {
-            let (reply, census) = oneshot::channel();
-            shard.control(Control::Census(reply));
-            async move { timeout(CENSUS_WAIT, census).await.ok()?.ok() }
+            let (reply, scan) = oneshot::channel();
+            shard.control(Control::ScanBuffers(reply));
+            async move { timeout(SCAN_WAIT, scan).await.ok()?.ok() }
         });
         Self(join_all(asked).await)
     }
 
-    fn total(&self, bytes: impl Fn(&ShardCensus) -> u64) -> u64 {
+    fn total(&self, bytes: impl Fn(&ShardScan) -> u64) -> u64 {
         self.0.iter().flatten().map(bytes).sum()
     }
 
-    fn by_tenant(&self, of: impl Fn(&ShardCensus) -> &HashMap<TenantKey, u64>) -> HashMap<TenantKey, u64> {
+    fn by_tenant(&self, of: impl Fn(&ShardScan) -> &HashMap<TenantKey, u64>) -> HashMap<TenantKey, u64> {
         let mut totals = HashMap::new();
         for (tenant, amount) in self.0.iter().flatten().flat_map(of) {
             *totals.entry(*tenant).or_default() += amount;
@@ -63,8 +63,8 @@ impl NodeCensus {
 
     /// The connections that hold memory, each with the number of its shard.
     fn holdings(&self) -> impl Iterator<Item = ((usize, LocalSlot), ConnectionMemory)> {
-        self.0.iter().enumerate().flat_map(|(shard, census)| {
-            let holdings = census.iter().flat_map(|it| &it.holdings);
+        self.0.iter().enumerate().flat_map(|(shard, scan)| {
+            let holdings = scan.iter().flat_map(|it| &it.holdings);
             holdings.map(move |(target, _, holding)| ((shard, *target), *holding))
         })
     }
@@ -85,7 +85,7 @@ impl NodeCensus {
         let heavy_tenants = heavy_tenants(memory, &draining);
         let work = |draining_bytes: u64| PendingWork {
             promised_bytes: budget.promised_bytes() + self.total(|it| it.promised_bytes),
-            held_bytes: budget.held_bytes() + storage.queue_command_bytes * (COPIES_PER_READ - 1),
+            reserved_bytes: budget.reserved_bytes() + storage.queue_command_bytes * (COPIES_PER_READ - 1),
             draining_bytes: is_complete.then_some(draining_bytes + storage.snapshot_bytes),
         };
         let credit_bytes = memory.credit_bytes(work(draining.values().sum()));
@@ -103,13 +103,13 @@ impl NodeCensus {
             credit_bytes,
             // Early enough that nobody waits for the measurement on a node with free memory.
             measure_after_bytes: (credit_bytes / 2).max(memory.unmeasured_bytes_min()).min(recount_bytes),
-            held_bytes_max: memory.held_bytes_max(),
+            reserved_bytes_max: memory.reserved_bytes_max(),
             overdraft_bytes_max: memory.overdraft_bytes_max(),
         });
         let shed = connections_to_shed(memory, self.holdings().collect());
         let by_tenant =
             self.0.iter().flatten().flat_map(|it| &it.holdings).map(|(_, tenant, it)| (*tenant, *it));
-        let verdict = MemoryVerdict {
+        let limits = ShardLimits {
             is_credit_withheld: credit_bytes == 0,
             are_outboxes_full: outbox_bytes > outboxes_bytes_max,
             spill_bytes: if shed.is_empty() || memory.is_nearly_full() {
@@ -120,7 +120,7 @@ impl NodeCensus {
             prefetch_bytes_max: memory.prefetch_bytes_max().map(|bytes| bytes / shard_count),
             spare_credit_bytes: spare_bytes.div_ceil(shard_count),
             heavy_tenants: Arc::new(heavy_tenants),
-            arrears_bytes_max: memory.arrears_bytes_max() / shards.len(),
+            undelivered_bytes_max: memory.undelivered_bytes_max() / shards.len(),
             link_window_bytes: memory.link_window_bytes(),
             is_scarce: memory.is_scarce(),
             lagging_tenants: Arc::new(lagging_tenants(memory, by_tenant)),
@@ -128,16 +128,16 @@ impl NodeCensus {
             read_ahead: Vec::new(),
             shed: Vec::new(),
         };
-        let mut verdicts = vec![verdict; shards.len()];
+        let mut all_limits = vec![limits; shards.len()];
         if is_short {
             for (shard, target) in connections_to_read_ahead(memory, self.holdings()) {
-                verdicts[shard].read_ahead.push(target);
+                all_limits[shard].read_ahead.push(target);
             }
         }
         for ((shard, target), holding) in shed {
-            verdicts[shard].shed.push((target, reason_to_shed(holding)));
+            all_limits[shard].shed.push((target, reason_to_shed(holding)));
         }
-        shards.iter().zip(verdicts).for_each(|(shard, verdict)| shard.control(Control::Memory(verdict)));
+        shards.iter().zip(all_limits).for_each(|(shard, limits)| shard.control(Control::Memory(limits)));
         waiters
     }
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-use super::{MemoryBudget, MemoryHold};
+use super::{MemoryBudget, MemoryReservation};
 
 /// The work of one kind that waits for memory. One piece of that work runs even if nothing fits.
 #[derive(Debug)]
-pub struct HoldQueue {
+pub struct ReservationQueue {
     budget: Arc<MemoryBudget>,
     /// Locked by the first waiter, so that small work cannot starve large work.
     first: Mutex<()>,
@@ -18,11 +18,11 @@ pub struct HoldQueue {
 /// The permission to run, until it is dropped.
 #[derive(Debug)]
 pub struct AdmittedWork {
-    _hold: MemoryHold,
+    _reservation: MemoryReservation,
     _runner: Option<OwnedSemaphorePermit>,
 }
 
-impl HoldQueue {
+impl ReservationQueue {
     pub fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self { budget: Arc::clone(budget), first: Mutex::new(()), runner: Arc::new(Semaphore::new(1)) }
     }
@@ -33,9 +33,9 @@ impl HoldQueue {
         tokio::select! {
             biased;
             Ok(runner) = Arc::clone(&self.runner).acquire_owned() => {
-                AdmittedWork { _hold: self.budget.hold(bytes), _runner: Some(runner) }
+                AdmittedWork { _reservation: self.budget.reserve(bytes), _runner: Some(runner) }
             }
-            hold = self.budget.hold_when_room(bytes) => AdmittedWork { _hold: hold, _runner: None },
+            reservation = self.budget.reserve_when_room(bytes) => AdmittedWork { _reservation: reservation, _runner: None },
         }
     }
 }
@@ -53,14 +53,14 @@ mod tests {
         budget.renew(MemoryAllowance {
             credit_bytes: 0,
             measure_after_bytes: 1,
-            held_bytes_max: 100,
+            reserved_bytes_max: 100,
             overdraft_bytes_max: usize::MAX,
         });
-        let queue = HoldQueue::new(&budget);
+        let queue = ReservationQueue::new(&budget);
         let [runner, _beside] = [60, 30].map(|bytes| queue.admit(bytes).now_or_never().unwrap());
         let [mut large, mut small] = [500, 1].map(|bytes| queue.admit(bytes).boxed());
         assert!((&mut large).now_or_never().is_none() && (&mut small).now_or_never().is_none());
-        assert_eq!(budget.held_bytes(), 90);
+        assert_eq!(budget.reserved_bytes(), 90);
         drop(runner);
         let large = large.now_or_never().unwrap();
         assert!((&mut small).now_or_never().is_none());

@@ -10,7 +10,7 @@ const PATIENCE_PERCENT: u64 = 80;
 const DATA_PERCENT: u64 = 85;
 /// From this usage on, the node accepts no new connections or subscriptions.
 const SESSIONS_PERCENT: u64 = 92;
-/// From this usage on, small and slow clients can be shed too. Holds shrink as the usage approaches this.
+/// From this usage on, small and slow clients can be shed too. Reservations shrink as the usage approaches this.
 const NEARLY_FULL_PERCENT: u64 = 90;
 /// From this usage on, no stored message may grow.
 const CRITICAL_PERCENT: u64 = 95;
@@ -70,7 +70,7 @@ pub struct PendingWork {
     /// Memory that the work has yet to allocate.
     pub promised_bytes: u64,
     /// Memory that password hashes, API calls and partitions may allocate at any moment.
-    pub held_bytes: u64,
+    pub reserved_bytes: u64,
     /// Memory that the work is about to free; `None` if that is unknown.
     pub draining_bytes: Option<u64>,
 }
@@ -140,7 +140,7 @@ impl MemoryUse {
 
     /// How many bytes of work may start until the next measurement. Work may really take four times its estimate.
     pub fn credit_bytes(self, work: PendingWork) -> u64 {
-        let room = self.room_for_buffers().saturating_sub(work.held_bytes);
+        let room = self.room_for_buffers().saturating_sub(work.reserved_bytes);
         let left_of_minimum =
             work.draining_bytes.map_or(0, |bytes| self.work_bytes_min().saturating_sub(bytes));
         room.max(left_of_minimum).saturating_sub(work.promised_bytes) / COPIES_PER_READ
@@ -183,14 +183,15 @@ impl MemoryUse {
 
     /// How many bytes of messages from other nodes and the log may wait for credit. They fit between the usage at which
     /// the credit runs out and a nearly full node.
-    pub fn arrears_bytes_max(self) -> usize {
+    pub fn undelivered_bytes_max(self) -> usize {
         usize::try_from(self.limit_bytes / 8).unwrap_or(usize::MAX)
     }
 
     /// How many bytes may be in flight to another node before publishers wait. They arrive even after that node has
-    /// paused their tenant, so those of several nodes must fit into its arrears. Nodes are assumed to be equally large.
+    /// paused their tenant, so those of several nodes must fit into its pending deliveries. Nodes are assumed to be
+    /// equally large.
     pub fn link_window_bytes(self) -> usize {
-        (self.arrears_bytes_max() / 4).max(LINK_WINDOW_BYTES_MIN)
+        (self.undelivered_bytes_max() / 4).max(LINK_WINDOW_BYTES_MIN)
     }
 
     /// The total that stalled clients may keep while memory is low.
@@ -227,8 +228,8 @@ impl MemoryUse {
         self.small_total_bytes()
     }
 
-    /// How much memory password hashes, API calls and other short work may hold together.
-    pub fn held_bytes_max(self) -> u64 {
+    /// How much memory password hashes, API calls and other short work may reserve together.
+    pub fn reserved_bytes_max(self) -> u64 {
         self.room_until_nearly_full().max(self.work_bytes_min()) / COPIES_PER_READ
     }
 

@@ -19,7 +19,7 @@ use parking_lot::{Condvar, Mutex};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use crate::budget::{MemoryBudget, MemoryHold};
+use crate::budget::{MemoryBudget, MemoryReservation};
 
 const LOG_TARGET: &str = "rookery::verify::pool";
 
@@ -210,7 +210,7 @@ impl Queues {
     }
 
     /// Takes the job whose turn it is, unless that job must wait for the memory of a running one.
-    fn take_next(&mut self, budget: &Arc<MemoryBudget>) -> Option<(HashJob, MemoryHold)> {
+    fn take_next(&mut self, budget: &Arc<MemoryBudget>) -> Option<(HashJob, MemoryReservation)> {
         let checks = if self.good.is_empty() { &mut self.suspect } else { &mut self.good };
         let is_new_password =
             !self.new_passwords.is_empty() && (self.is_turn_of_new_passwords || checks.is_empty());
@@ -222,7 +222,7 @@ impl Queues {
             checks.first_entry()
         }?;
         let bytes = next.get().memory_bytes;
-        let hold = if self.running == 0 { budget.hold(bytes) } else { budget.try_hold(bytes)? };
+        let hold = if self.running == 0 { budget.reserve(bytes) } else { budget.try_reserve(bytes)? };
         self.is_turn_of_new_passwords = !is_new_password;
         self.running += 1;
         Some((next.remove(), hold))
@@ -354,12 +354,12 @@ mod tests {
     #[test]
     fn as_many_jobs_run_as_fit_into_memory_and_at_least_one() {
         // Each of 32 threads took 19 MiB, which got a node of 512 MiB killed.
-        for (held_bytes_max, admitted) in [(0, 1), (39, 3), (1000, 8)] {
+        for (reserved_bytes_max, admitted) in [(0, 1), (39, 3), (1000, 8)] {
             let (budget, mut queues) = (Arc::new(MemoryBudget::default()), Queues::default());
             budget.renew(MemoryAllowance {
                 credit_bytes: 0,
                 measure_after_bytes: 1,
-                held_bytes_max,
+                reserved_bytes_max,
                 overdraft_bytes_max: usize::MAX,
             });
             let job = || HashJob { since: None, memory_bytes: 10, work: Box::new(|| ()) };
@@ -372,11 +372,11 @@ mod tests {
     #[tokio::test]
     async fn all_threads_work_again_once_memory_is_free() {
         let budget = Arc::new(MemoryBudget::default());
-        let allow = |held_bytes_max| {
+        let allow = |reserved_bytes_max| {
             budget.renew(MemoryAllowance {
                 credit_bytes: 0,
                 measure_after_bytes: 1,
-                held_bytes_max,
+                reserved_bytes_max,
                 overdraft_bytes_max: usize::MAX,
             });
         };

@@ -14,7 +14,7 @@ use rookery_engine::domain::timestamp::Timestamp;
 use tokio::time::Instant;
 
 use super::doubt::{PROBES_MAX, RecordDoubt};
-use super::read_ahead::{ArrivingPage, LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, ReadAhead};
+use super::read_ahead::{ArrivingPage, LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, PageMemory};
 use super::suspects::{Suspects, Suspicion};
 use crate::definition::BatchLimits;
 use crate::record::device_of;
@@ -216,13 +216,13 @@ impl Lanes {
     }
 
     /// Returns the memory of finished messages and reads to the pool.
-    pub fn release_memory(&mut self, memory: &mut ReadAhead) {
+    pub fn release_memory(&mut self, memory: &mut PageMemory) {
         memory.release(self.lanes.values_mut().map(|lane| (&mut lane.reads, lane.weight)));
     }
 
     /// Reserves a page for each lane that has room and no read in flight, and returns those lanes with their next
     /// positions. The caller must start the reads.
-    pub fn begin_reading(&mut self, memory: &mut ReadAhead) -> Vec<LaneRead> {
+    pub fn begin_reading(&mut self, memory: &mut PageMemory) -> Vec<LaneRead> {
         let begin = |(partition, lane): (&u16, &mut Lane)| {
             let turn = self.overdrawn.iter().position(|it| it == partition);
             if turn.is_some_and(|turn| turn >= OVERDRAWN_LANES_MAX || !lane.reads.covers(lane.weight)) {
@@ -250,7 +250,7 @@ impl Lanes {
     }
 
     /// Ends a lane's read, and returns whether the lane may keep the page.
-    fn admit(&mut self, id: LaneId, arrived: &ArrivingPage, memory: &mut ReadAhead) -> bool {
+    fn admit(&mut self, id: LaneId, arrived: &ArrivingPage, memory: &mut PageMemory) -> bool {
         let Some(lane) = self.lane(id) else { return false };
         lane.reads.finish(arrived);
         let is_dropped = arrived.page.is_none() && arrived.weight > 0;
@@ -266,7 +266,7 @@ impl Lanes {
     }
 
     /// Completes a read.
-    pub fn add_page(&mut self, id: LaneId, arrived: ArrivingPage, read_at: Instant, memory: &mut ReadAhead) {
+    pub fn add_page(&mut self, id: LaneId, arrived: ArrivingPage, read_at: Instant, memory: &mut PageMemory) {
         let is_admitted = self.admit(id, &arrived, memory);
         let Some(page) = arrived.page.filter(|page| is_admitted && !page.messages.is_empty()) else { return };
         let Some(lane) = self.lane(id) else { return };

@@ -19,8 +19,8 @@ fn at(number: u64) -> QueuePosition {
     QueuePosition { number, offset: number }
 }
 
-fn ample_memory(lanes: &Lanes) -> ReadAhead {
-    let mut memory = ReadAhead::new(&MemoryPool::new(64 << 20));
+fn ample_memory(lanes: &Lanes) -> PageMemory {
+    let mut memory = PageMemory::new(&MemoryPool::new(64 << 20));
     memory.set_terms(32 << 20, true, lanes.len());
     memory
 }
@@ -148,7 +148,7 @@ fn reads_from_before_a_partition_moved_or_restarted_are_never_acknowledged() {
 #[test]
 fn lanes_take_turns_with_messages_that_exceed_the_pool() {
     let (mut lanes, now) = (Lanes::default(), Instant::now());
-    let mut memory = ReadAhead::new(&MemoryPool::new(100_000));
+    let mut memory = PageMemory::new(&MemoryPool::new(100_000));
     lanes.set_partitions(0b1111);
     memory.set_terms(50_000, true, lanes.len());
     let payload = Bytes::from(vec![0; 200_000]);
@@ -193,7 +193,7 @@ fn outputs_take_turns_with_messages_that_exceed_the_pool() {
     let payload = Bytes::from(vec![0; 200_000]);
     let large = QueuedMessage::new(Timestamp::default(), "t".into(), QoS::AtLeastOnce, Bytes::new(), payload);
     let page = QueuePage { messages: vec![Arc::new(large)], ..QueuePage::default() };
-    let mut outputs = [(); 3].map(|()| (Lanes::default(), ReadAhead::new(&pool)));
+    let mut outputs = [(); 3].map(|()| (Lanes::default(), PageMemory::new(&pool)));
     for (lanes, memory) in &mut outputs {
         lanes.set_partitions(1);
         memory.set_terms(10_000, true, 1);

@@ -39,7 +39,7 @@ use self::doubt::{RETRY, TargetEvidence};
 use self::lanes::{Gathered, LaneId, LaneRead, Lanes};
 use self::memory::RecordMemory;
 use self::progress::Progress;
-use self::read_ahead::{ArrivingPage, ReadAhead};
+use self::read_ahead::{ArrivingPage, PageMemory};
 use self::shared::RunnerState;
 use self::turn_taking::{OverdraftWait, RetryPause};
 use crate::definition::BatchLimits;
@@ -86,7 +86,7 @@ struct Runner {
     /// The queue reads in flight. There is at most one per lane, which bounds the `pages` channel.
     requests: BTreeMap<u16, PendingRequest>,
     pages: mpsc::UnboundedSender<(LaneId, ArrivingPage)>,
-    read_ahead: ReadAhead,
+    read_ahead: PageMemory,
     overdraft_wait: OverdraftWait,
     retry_pause: RetryPause,
     progress: Progress,
@@ -132,7 +132,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
         batches: JoinSet::new(),
         requests: BTreeMap::new(),
         pages,
-        read_ahead: ReadAhead::new(&state.host.memory),
+        read_ahead: PageMemory::new(&state.host.memory),
         overdraft_wait: OverdraftWait::default(),
         retry_pause: RetryPause::new(),
         progress: Progress::Delivering(now()),

@@ -71,7 +71,7 @@ pub(super) struct LaneReads {
     in_flight: Option<PageLimits>,
     /// Whether the last page was full.
     has_backlog: bool,
-    /// The lane's part of [`ReadAhead::charge`]. Only an overdrawn lane holds more.
+    /// The lane's part of [`PageMemory::charge`]. Only an overdrawn lane holds more.
     charged: usize,
     /// For the rest.
     overdraft: Option<OverdraftCharge>,
@@ -104,7 +104,7 @@ impl LaneReads {
 }
 
 /// The memory for the messages of one output.
-pub(super) struct ReadAhead {
+pub(super) struct PageMemory {
     pub account: Arc<MemoryAccount>,
     charge: PoolCharge,
     /// The weight of a page within the guarantee.
@@ -117,7 +117,7 @@ pub(super) struct ReadAhead {
     pub granted: Option<OverdraftCharge>,
 }
 
-impl ReadAhead {
+impl PageMemory {
     pub fn new(pool: &Arc<MemoryPool>) -> Self {
         let account = pool.account();
         Self {
@@ -235,8 +235,8 @@ mod tests {
     const TOTAL: usize = 64 << 20;
     const LANES: usize = 24;
 
-    fn output(pool: &Arc<MemoryPool>, outputs: usize, may_borrow: bool) -> ReadAhead {
-        let mut memory = ReadAhead::new(pool);
+    fn output(pool: &Arc<MemoryPool>, outputs: usize, may_borrow: bool) -> PageMemory {
+        let mut memory = PageMemory::new(pool);
         memory.set_terms(TOTAL / outputs / 2, may_borrow, LANES);
         memory
     }

@@ -8,7 +8,7 @@ use rookery_background::Backoff;
 use tokio::time::Instant;
 
 use super::doubt::RETRY;
-use super::read_ahead::ReadAhead;
+use super::read_ahead::PageMemory;
 use crate::health::{OngoingFailure, OutputHealth};
 use crate::overdraft::OverdraftCharge;
 use crate::pace::{Pace, now};
@@ -19,7 +19,7 @@ pub(super) struct OverdraftWait(Option<BoxFuture<'static, OverdraftCharge>>);
 
 impl OverdraftWait {
     /// Begins or ends the wait. Call this after the lanes have tried to read.
-    pub fn update(&mut self, memory: &mut ReadAhead) {
+    pub fn update(&mut self, memory: &mut PageMemory) {
         memory.granted = None;
         let waiting = self.0.take();
         let wait_for = |bytes| Arc::clone(&memory.account.pool.pages).take(bytes).boxed();

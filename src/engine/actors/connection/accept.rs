@@ -11,7 +11,7 @@ use crate::actors::environment::Environment;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
 use crate::actors::shard;
 use crate::actors::shard::buffer::{AnonymousEligibility, Transport};
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::wheel::TICK_MS;
 use crate::domain::catalog::Catalog;
 use crate::verify::jwt::JWT_BYTES_MAX;
@@ -57,7 +57,7 @@ fn begin(
     if environment.gate.is_stopping() {
         return;
     }
-    let link = Rc::new(Link::new(transport));
+    let link = Rc::new(ConnectionState::new(transport));
     let connect_bytes_max = environment.settings.connect_bytes_max;
     link.read_bytes_max.set(connect_bytes_max);
     let shard = shard::current();

@@ -44,7 +44,7 @@ impl LiveSession {
     pub(super) fn delay(&self, qos: QoS, has_left: impl FnOnce() -> bool) -> Option<Delay> {
         let arrival = *self.arrival.as_deref()?;
         let yields_to = match qos {
-            _ if has_left() || self.logged.is_forgotten() => YieldsTo::Any,
+            _ if has_left() || self.logged.is_closing() => YieldsTo::Any,
             QoS::AtMostOnce => YieldsTo::Acknowledged,
             QoS::AtLeastOnce | QoS::ExactlyOnce => YieldsTo::Nothing,
         };

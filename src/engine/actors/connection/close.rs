@@ -14,7 +14,7 @@ use crate::actors::refusal::sendable;
 use crate::actors::session::event_log;
 use crate::actors::session::lease::{DisconnectDetails, SessionLease};
 use crate::actors::shard::buffer::{BufferPool, OutputBuffer, UnsentData};
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::{self, ShardState, flusher};
 use crate::actors::space_actor::messages::DeviceDisconnected;
 use crate::domain::catalog::{Catalog, WillStage};
@@ -166,7 +166,7 @@ pub(super) fn by_client(packet: &DisconnectRef, session: &mut LiveSession) -> Cl
 }
 
 /// Hands the `unwritten` output to the kernel and shuts the stream down gracefully, in the background.
-fn send_disconnect(link: &Rc<Link>, unwritten: Option<OutputBuffer>) {
+fn send_disconnect(link: &Rc<ConnectionState>, unwritten: Option<OutputBuffer>) {
     let nothing = Box::new(tokio::io::join(tokio::io::empty(), tokio::io::sink()));
     let mut transport = link.transport.replace(nothing);
     actix_rt::spawn(async move {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use crate::actors::shard;
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 
 /// Only longer waits are watched. Some scripts close their sending side right after CONNECT, and still read CONNACK.
 const WATCH_AFTER: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const READ_BYTES: usize = 256;
 /// another packet, because a device may send CONNECT and PUBLISH and then leave without waiting for CONNACK.
 ///
 /// Poll this only while the connection is paused. Bytes that it reads are handled when the connection resumes.
-pub(super) async fn watch(link: Rc<Link>) {
+pub(super) async fn watch(link: Rc<ConnectionState>) {
     tokio::time::sleep(WATCH_AFTER).await;
     if link.tail.borrow().is_empty() {
         let mut bytes = vec![0; READ_BYTES];

@@ -90,7 +90,7 @@ impl LiveSession {
         }
         let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
         let reservation = environment.mailbox_pacing.reserve(&environment.catalog, route.topic.device()?);
-        if reservation.is_none() && !self.logged.is_forgotten() {
+        if reservation.is_none() && !self.logged.is_closing() {
             actix_rt::spawn(async move {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 handle.control(Control::Resume(slot.into(), PauseReason::MailboxRoom));

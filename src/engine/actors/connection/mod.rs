@@ -62,7 +62,7 @@ use crate::actors::environment::Environment;
 use crate::actors::message::ReceivedPacket;
 use crate::actors::read_ahead::ReadAhead;
 use crate::actors::session::authenticator::{PeerCertificate, TokenLogin};
-use crate::actors::shard::link::{LargePacket, Link};
+use crate::actors::shard::link::{ConnectionState, LargePacket};
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{self, DUP_FLAG, ShardState};
 use crate::actors::space_actor::activity::Activity;
@@ -111,7 +111,7 @@ enum Flow {
 /// The actor of one connection.
 pub struct ConnectionActor {
     environment: Arc<Environment>,
-    link: Rc<Link>,
+    link: Rc<ConnectionState>,
     slot: OutboxSlot,
     peer: SocketAddr,
     certificate: Option<PeerCertificate>,
@@ -259,7 +259,7 @@ impl ConnectionActor {
                 outbox.meters.received.add(tick, messages as u32, 0);
                 if let Some(state) = outbox.acknowledgements.as_mut().filter(|it| !it.pending.is_empty()) {
                     state.unfinished_bytes += consumed;
-                    shard.list_holder(self.slot.index);
+                    shard.list_for_scan(self.slot.index);
                 }
             }
         }

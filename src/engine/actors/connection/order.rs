@@ -45,7 +45,7 @@ pub struct RetainedOrder {
     /// Set while a retained message waits for other nodes; becomes true when they have the earlier messages.
     are_acknowledged: Option<Arc<AtomicBool>>,
     /// Whether the client has disconnected, so that its messages can no longer wait.
-    is_forgotten: bool,
+    is_closing: bool,
     /// Whether the shard has delivered all that the connection's messages must follow.
     is_direct: bool,
 }
@@ -167,7 +167,7 @@ impl RetainedOrder {
         slot: OutboxSlot,
     ) -> bool {
         self.settle(shard);
-        if self.has_passed.get() && !self.is_forgotten {
+        if self.has_passed.get() && !self.is_closing {
             let Some(tickets) = shard.send_ahead(slot) else { return false };
             self.has_passed.set(false);
             if !tickets.is_empty() {
@@ -180,13 +180,13 @@ impl RetainedOrder {
             }
         }
         self.are_acknowledged.take_if(|are_acknowledged| are_acknowledged.load(Ordering::SeqCst));
-        self.are_acknowledged.is_none() || self.is_forgotten
+        self.are_acknowledged.is_none() || self.is_closing
     }
 
     /// Whether all retained messages have completed. They may then still be waiting in the shard's inbox.
     #[inline(never)]
     fn settle(&mut self, shard: &mut ShardState) -> bool {
-        let is_over = self.is_forgotten || self.count.messages.load(Ordering::SeqCst) == 0;
+        let is_over = self.is_closing || self.count.messages.load(Ordering::SeqCst) == 0;
         if is_over && !self.is_empty() {
             self.topics.clear();
             self.follow_inbox(shard);
@@ -207,12 +207,12 @@ impl RetainedOrder {
     }
 
     /// Whether the connection is closing, so that a message that waits would be lost.
-    pub fn is_forgotten(&self) -> bool {
-        self.is_forgotten
+    pub fn is_closing(&self) -> bool {
+        self.is_closing
     }
 
     /// Stops enforcing the order, because the client has disconnected.
-    pub fn forget(&mut self) {
-        self.is_forgotten = true;
+    pub fn note_closing(&mut self) {
+        self.is_closing = true;
     }
 }

@@ -19,7 +19,7 @@ use crate::actors::routing::dispatcher::{OwnedMessage, is_conflict};
 use crate::actors::routing::fan_out;
 use crate::actors::routing::lookup;
 use crate::actors::shard::backpressure::waiters::ConnectionWork;
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::outbox::PublishAnswer;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{Control, ShardState};
@@ -204,7 +204,7 @@ impl LiveSession {
 
     /// Deletions never wait, and a closing connection cannot.
     fn may_delay_small(&self, packet: &PublishRef<'_>) -> bool {
-        !packet.payload.is_empty() && !self.logged.is_forgotten()
+        !packet.payload.is_empty() && !self.logged.is_closing()
     }
 
     /// Whether the memory budget allows a message now. If not, the connection is resumed when it does. The messages of
@@ -220,7 +220,7 @@ impl LiveSession {
         if cost <= SMALL_WORK_BYTES {
             return !self.may_delay_small(packet) || shard.admit_small_message(slot.into(), cost);
         }
-        self.logged.is_forgotten() || shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
+        self.logged.is_closing() || shard.may_spend(slot.into(), ConnectionWork::Publish, cost)
     }
 
     /// Whether a congested tenant's message may be sent now. If not, the connection is resumed when it may.
@@ -246,7 +246,7 @@ impl LiveSession {
         environment: &Environment,
         shard: &mut ShardState,
         bytes: &[u8],
-        link: &Link,
+        link: &ConnectionState,
         limits: FrameLimits,
     ) -> Option<usize> {
         let version = link.version.get();
@@ -344,7 +344,7 @@ impl LiveSession {
             space: &self.space.id,
             spool,
             bytes,
-            may_wait: !self.logged.is_forgotten(),
+            may_wait: !self.logged.is_closing(),
             is_memory_low: environment.catalog.memory().is_low(),
         };
         let reservation =
@@ -373,7 +373,7 @@ impl LiveSession {
             let handle = Arc::clone(&environment.shards[usize::from(slot.shard)]);
             Box::new(move || handle.control(Control::Resume(slot.into(), PauseReason::Remainder)))
         };
-        let may_wait = !self.logged.is_forgotten();
+        let may_wait = !self.logged.is_closing();
         may_wait && environment.remainders.must_wait(&self.identity.principal, topic, own, resumer)
     }
 

@@ -102,7 +102,7 @@ impl ConnectionActor {
             return None;
         };
         // Stop enforcing the order of retained and live messages: reordering is better than losing them.
-        session.logged.forget();
+        session.logged.note_closing();
         self.link.with_tap(|tap| tap.skip_packets(bytes));
         // Later messages must not overtake one that cannot be accepted now, and that the client may resend.
         let mut has_gap = !has_left;

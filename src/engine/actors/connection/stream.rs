@@ -15,7 +15,7 @@ use tokio::io::ReadBuf;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::shard;
-use crate::actors::shard::link::{BacklogState, Link};
+use crate::actors::shard::link::{BacklogState, ConnectionState};
 
 /// Size of the read buffer of a thread, in bytes.
 const READ_BUFFER_BYTES: usize = 128 * 1024;
@@ -57,7 +57,7 @@ pub fn with_read_bytes<T>(length: usize, handle: impl FnOnce(&[u8]) -> T) -> T {
 
 /// Takes the close reason of a connection, if it must close now. Otherwise the shard wakes it when the node has a lease
 /// again ([`CloseReason::waits_for_lease`]).
-pub fn take_due_close(link: &Link) -> Option<CloseReason> {
+pub fn take_due_close(link: &ConnectionState) -> Option<CloseReason> {
     let reason = link.take_close()?;
     if link.is_live.get() && reason.waits_for_lease() && !shard::current().borrow_mut().check_lease() {
         link.note_close(reason);
@@ -68,7 +68,7 @@ pub fn take_due_close(link: &Link) -> Option<CloseReason> {
 
 /// The stream of a connection.
 pub struct ReadStream {
-    link: Rc<Link>,
+    link: Rc<ConnectionState>,
     slot: OutboxSlot,
     /// Why the stream has ended, while the close waits for its turn.
     lost: Option<Box<CloseReason>>,
@@ -76,7 +76,7 @@ pub struct ReadStream {
 
 impl ReadStream {
     /// The stream over `link`, whose outbox is in `slot`.
-    pub fn new(link: Rc<Link>, slot: OutboxSlot) -> Self {
+    pub fn new(link: Rc<ConnectionState>, slot: OutboxSlot) -> Self {
         Self { link, slot, lost: None }
     }
 
@@ -85,7 +85,7 @@ impl ReadStream {
         let shard = shard::current();
         let mut shard = shard.borrow_mut();
         let is_paused = self.link.read_again_at.get().is_some()
-            || shard.congested()
+            || shard.is_inbox_full()
             || !self.link.is_live.get() && !shard.may_read_early(self.slot.into());
         if is_paused { None } else { shard.readable_bytes(self.slot.into(), &self.link) }
     }
@@ -117,7 +117,7 @@ impl ReadStream {
             return if link.should_read_ahead() { Poll::Ready(ReadEvent::Paused) } else { Poll::Pending };
         }
         if !link.is_paused() {
-            let is_stopped = link.read_again_at.get().is_some() || shard.borrow().congested();
+            let is_stopped = link.read_again_at.get().is_some() || shard.borrow().is_inbox_full();
             if is_stopped && !link.take_resumed() {
                 return Poll::Pending;
             }

@@ -324,7 +324,7 @@ async fn a_client_has_left_if_its_stream_ends_without_pipelined_packets() {
         [(&[], true, true), (&[0xe0, 0], false, true), (&[], false, false), (&pipelined, true, false)];
     for (sent, closes, has_left) in cases {
         let (mut near, far) = tokio::io::duplex(4096);
-        let link = Rc::new(Link::new(Box::new(far)));
+        let link = Rc::new(ConnectionState::new(Box::new(far)));
         near.write_all(sent).await.expect("there is room");
         if closes {
             near.shutdown().await.expect("the stream is open");
@@ -522,7 +522,7 @@ async fn stored_messages_that_do_not_fit_are_left_out_and_leave_room_for_live_on
     let mut shard =
         ShardState::new(0, shard::shards(1), LIMITS, FakeLinks::default().forwarding(BACKLOG_BYTES_MAX));
     let (_near, far) = tokio::io::duplex(64);
-    let link = Rc::new(Link::new(Box::new(far)));
+    let link = Rc::new(ConnectionState::new(Box::new(far)));
     let slot = shard.insert(Rc::clone(&link));
     let message = StoredDelivery {
         name: Arc::from("a"),

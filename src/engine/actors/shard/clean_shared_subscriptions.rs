@@ -37,8 +37,8 @@ const HOPS_MAX: u8 = 64;
 enum Fallback {
     Busy,
     /// A member on this node, where the tenant is congested.
-    BehindArrears,
-    BusyBehindArrears,
+    BehindPending,
+    BusyBehindPending,
     OnCongestedPeer,
     /// A member that would soon be closed as slow.
     HalfFull,
@@ -120,9 +120,9 @@ impl CleanSharedSubscriptions<'_> {
     fn fallback(&mut self, member: &ConnectedMember, room: Room, is_congested: bool) -> Fallback {
         match (member.node_id, room) {
             (Some(_), _) if is_congested => Fallback::OnCongestedPeer,
-            (None, Room::Now) => Fallback::BehindArrears,
+            (None, Room::Now) => Fallback::BehindPending,
             (None, _) if self.is_half_full(member.slot.into()) => Fallback::HalfFull,
-            (None, _) if is_congested => Fallback::BusyBehindArrears,
+            (None, _) if is_congested => Fallback::BusyBehindPending,
             _ => Fallback::Busy,
         }
     }

@@ -45,7 +45,7 @@ impl ShardState {
 
     /// Checks one connection when its tick has come, and schedules the next check.
     pub(super) fn check_deadlines(&mut self, target: LocalSlot) {
-        let (tick, congested, fenced) = (self.wheel.now(), self.congested, self.fenced);
+        let (tick, congested, fenced) = (self.wheel.now(), self.is_inbox_full, self.fenced);
         let Some(outbox) = self.get(target) else { return };
         let Some(link) = outbox.link.clone() else { return };
         if outbox.deadlines.check_tick != tick {

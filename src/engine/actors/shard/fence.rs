@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::inbox::Control;
-use super::link::Link;
+use super::link::ConnectionState;
 use super::link::WriteMode;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
@@ -75,7 +75,7 @@ impl ShardState {
         reason: CloseReason,
         guard: &Arc<EffectGuard>,
     ) {
-        let is_concerned = |link: &Link| link.epoch.get() == epoch;
+        let is_concerned = |link: &ConnectionState| link.epoch.get() == epoch;
         if let Some(link) = self.close_for(target, is_concerned, reason, guard) {
             link.is_ended.set(true);
         }
@@ -117,7 +117,7 @@ impl ShardState {
         for target in self.targets() {
             let slot = OutboxSlot { shard: self.number, index: target.index, generation: target.generation };
             let epoch = kept.get(&slot).copied();
-            let is_concerned = |link: &Link| link.is_live.get() && Some(link.epoch.get()) != epoch;
+            let is_concerned = |link: &ConnectionState| link.is_live.get() && Some(link.epoch.get()) != epoch;
             self.close_for(target, is_concerned, CloseReason::Behind, guard);
         }
     }
@@ -126,10 +126,10 @@ impl ShardState {
     fn close_for(
         &mut self,
         target: LocalSlot,
-        is_concerned: impl Fn(&Link) -> bool,
+        is_concerned: impl Fn(&ConnectionState) -> bool,
         reason: CloseReason,
         guard: &Arc<EffectGuard>,
-    ) -> Option<Rc<Link>> {
+    ) -> Option<Rc<ConnectionState>> {
         let outbox = self.get(target)?;
         let link = outbox.link.clone().filter(|link| is_concerned(link))?;
         outbox.ended_by.push(Arc::clone(guard));

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use super::backpressure::waiters::ConnectionWork;
 use super::buffer::OutputBuffer;
 use super::inbox::Control;
-use super::link::{Link, WriteMode};
+use super::link::{ConnectionState, WriteMode};
 use super::pause::PauseReason;
 use super::state::ShardState;
 use super::wheel::TICK_MS;
@@ -115,8 +115,8 @@ fn work_off_inbox(shard: &mut ShardState) -> bool {
     shard.notify_refused(&received.refused_shards);
     shard.note_acknowledged(&received.settled);
     let turn_bytes = shard.receive(received.batches);
-    if !shard.arrears.is_empty() {
-        return work_off_arrears(shard, received.controls, turn_bytes);
+    if !shard.pending_deliveries.is_empty() {
+        return work_off_pending(shard, received.controls, turn_bytes);
     }
     for control in received.controls {
         apply_guarded(shard, control);
@@ -125,14 +125,14 @@ fn work_off_inbox(shard: &mut ShardState) -> bool {
 }
 
 #[cold]
-fn work_off_arrears(shard: &mut ShardState, controls: Vec<Control>, turn_bytes: usize) -> bool {
+fn work_off_pending(shard: &mut ShardState, controls: Vec<Control>, turn_bytes: usize) -> bool {
     for control in controls {
-        if let Some(control) = shard.queue_behind_arrears(control) {
+        if let Some(control) = shard.queue_behind_pending(control) {
             apply_guarded(shard, control);
         }
     }
     let mut due = Vec::new();
-    let has_work = shard.deliver_arrears(turn_bytes, &mut due);
+    let has_work = shard.deliver_pending(turn_bytes, &mut due);
     due.into_iter().for_each(|control| apply_guarded(shard, control));
     has_work
 }
@@ -147,26 +147,26 @@ fn apply_guarded(shard: &mut ShardState, control: Control) {
 
 /// Returns whether work is left for another turn.
 pub(super) fn turn(shard: &mut ShardState) -> bool {
-    let has_arrears = work_off_inbox(shard);
-    let was_congested = shard.congested();
+    let has_pending = work_off_inbox(shard);
+    let was_inbox_full = shard.is_inbox_full();
     shard.hand_over();
     shard.ship();
     if shard.queueing.is_due {
         shard.finish_queueing();
     }
     shard.finish_wills();
-    if was_congested && !shard.congested() {
+    if was_inbox_full && !shard.is_inbox_full() {
         shard.wake_all();
         shard.resume_handovers();
     }
     write_dirty(shard);
-    shard.end_turn() || has_arrears
+    shard.end_turn() || has_pending
 }
 
 /// Sends the batches for other shards before the end of the turn.
 pub fn hand_over_early(shard: &mut ShardState) {
-    // Only the flusher may clear `congested`, because it also wakes the connections.
-    if !shard.congested() {
+    // Only the flusher may clear `is_inbox_full`, because it also wakes the connections.
+    if !shard.is_inbox_full() {
         shard.hand_over();
     }
     shard.wake_flusher();
@@ -204,7 +204,7 @@ fn spend_on_write(shard: &mut ShardState, index: u32) -> bool {
         return true;
     }
     shard.outbox_at(index).dirty = false;
-    shard.list_holder(index);
+    shard.list_for_scan(index);
     false
 }
 
@@ -268,7 +268,7 @@ fn apply(shard: &mut ShardState, control: Control) {
                 link.note_room();
             }
         }
-        Control::ArrearsCredit(tenant, _promise) => shard.arrears.grant(tenant),
+        Control::DeliveryCredit(tenant, _promise) => shard.pending_deliveries.grant(tenant),
         Control::Inspect(target, reply) => {
             let tick = shard.tick();
             if let Some(outbox) = shard.get(target) {
@@ -287,11 +287,11 @@ fn apply(shard: &mut ShardState, control: Control) {
         Control::Trace(target, trace, client) => shard.start_trace(target, trace, client),
         Control::CopyList(loan, reply) => drop(shard.copy_list(loan).map(|rings| reply.send(rings))),
         Control::ReturnLists(slots, reply) => reply.send(shard.return_lists(slots)).unwrap_or_default(),
-        Control::Census(reply) => {
+        Control::ScanBuffers(reply) => {
             // The requester may have stopped waiting.
-            let _ = reply.send(shard.take_census());
+            let _ = reply.send(shard.scan_buffers());
         }
-        Control::Memory(verdict) => shard.follow_verdict(verdict),
+        Control::Memory(limits) => shard.apply_limits(limits),
         Control::ReleasePages(release) => release(),
         Control::AwaitsMemory(target) => {
             if let Some(link) = shard.get(target).and_then(|outbox| outbox.link.as_ref()) {
@@ -363,7 +363,7 @@ fn write_output(shard: &mut ShardState, index: u32) {
 /// of a client that has left.
 #[cold]
 #[inline(never)]
-fn write_gated(shard: &mut ShardState, index: u32, link: &Link) {
+fn write_gated(shard: &mut ShardState, index: u32, link: &ConnectionState) {
     if link.is_unwritable() {
         return discard_output(shard, index);
     }
@@ -403,7 +403,7 @@ fn write_gated(shard: &mut ShardState, index: u32, link: &Link) {
 fn finish_write(
     shard: &mut ShardState,
     index: u32,
-    link: &Link,
+    link: &ConnectionState,
     output: OutputBuffer,
     written: usize,
     result: &Poll<io::Result<()>>,
@@ -416,7 +416,7 @@ fn finish_write(
         presence.sent(written);
     }
     if !outbox.is_listed && (outbox.acknowledgements.is_some() || result.is_pending()) {
-        shard.list_holder(index);
+        shard.list_for_scan(index);
     }
     shard.note_written(written);
     shard.sample_written(index, written);
@@ -433,7 +433,7 @@ fn finish_write(
 /// An established connection reads on, because its client may have sent messages and a DISCONNECT before it left. The
 /// kernel keeps those bytes even after a reset.
 #[cold]
-fn write_failed(shard: &mut ShardState, index: u32, link: &Link) {
+fn write_failed(shard: &mut ShardState, index: u32, link: &ConnectionState) {
     if !link.is_live.get() {
         link.request_close(CloseReason::ConnectionLost);
         return;

@@ -125,7 +125,7 @@ impl ShardState {
 
     fn note_held(&mut self, target: LocalSlot, bytes: usize) {
         self.bytes += bytes;
-        self.list_holder(target.index);
+        self.list_for_scan(target.index);
         if self.is_crowded(target, QoS::AtMostOnce, 0)
             && let Some(link) = self.get(target).and_then(|outbox| outbox.link.as_ref())
         {

@@ -11,7 +11,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::backpressure::buffered_connections::{MemoryVerdict, ShardCensus};
+use super::backpressure::buffered_connections::{ShardLimits, ShardScan};
 use super::counters::{Counter, ShardCounters};
 use super::frame::{AcknowledgedFrame, SharedPayload, encode_acknowledged_for_member, is_plain_for};
 use super::meter::MeterPage;
@@ -40,8 +40,8 @@ use crate::observe::recent::list::RingPair;
 use crate::observe::recent::table::ListLoan;
 use crate::store::EffectGuard;
 
-/// An inbox refuses batches while it and the shard's arrears have this many bytes. A shard whose batch is refused keeps
-/// it, and stops reading its sockets until the other one has caught up.
+/// An inbox refuses batches while it and the shard's pending deliveries have this many bytes. A shard whose batch is
+/// refused keeps it, and stops reading its sockets until the other one has caught up.
 pub const INBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Tenants are congested at this fraction of an inbox's limit. The rest is for the messages that are under way.
 pub const CONGESTED_FRACTION: usize = 4;
@@ -288,8 +288,8 @@ pub enum Control {
     Resume(LocalSlot, PauseReason),
     /// Answers when a connection has got its earlier messages, and wakes its backlog.
     Marker(LocalSlot, oneshot::Sender<()>),
-    /// There is credit for a tenant's arrears.
-    ArrearsCredit(TenantKey, MemoryPromise),
+    /// There is credit for a tenant's pending deliveries.
+    DeliveryCredit(TenantKey, MemoryPromise),
     /// Requests a connection's backlog. There is no response if the connection has closed.
     Inspect(LocalSlot, oneshot::Sender<Inspection>),
     /// Asks for at most this many connections, the largest backlog first.
@@ -305,9 +305,9 @@ pub enum Control {
     /// Returns the recalled lists of a range of slots to the node's table. The response says whether more slots follow.
     ReturnLists(Range<usize>, oneshot::Sender<bool>),
     /// Requests what the shard's connections hold.
-    Census(oneshot::Sender<ShardCensus>),
+    ScanBuffers(oneshot::Sender<ShardScan>),
     /// The node has measured its memory, and renewed its budget.
-    Memory(MemoryVerdict),
+    Memory(ShardLimits),
     /// Calls the allocator on the shard's thread, which alone can release that thread's free pages.
     ReleasePages(fn()),
     /// The connection's SUBACK waits for memory.
@@ -407,8 +407,8 @@ pub struct InboxContents {
 #[derive(Debug, Default)]
 pub struct ShardHandle {
     pending: Mutex<Inbox>,
-    /// The memory of the shard's arrears at the end of its last turn.
-    arrears_bytes: AtomicUsize,
+    /// The memory of the shard's pending deliveries at the end of its last turn.
+    undelivered_bytes: AtomicUsize,
     waker: AtomicWaker,
     /// Wakes senders that are not shards when there is room again.
     room: Notify,
@@ -419,7 +419,7 @@ pub struct ShardHandle {
     pub budget: Arc<MemoryBudget>,
     /// The size of the shard's route cache at the last [`Control::RouteLimits`].
     pub route_bytes: Counter,
-    /// The memory of the shard's outboxes at the last [`Control::Census`].
+    /// The memory of the shard's outboxes at the last [`Control::ScanBuffers`].
     pub buffered_bytes: Counter,
     /// Latency from a PUBLISH to the socket of a subscriber on this node; sampled.
     pub delivery_times: Histogram,
@@ -472,7 +472,7 @@ impl ShardHandle {
 
     #[inline]
     fn is_full(&self, pending: &Inbox) -> bool {
-        pending.bytes + self.arrears_bytes.load(Ordering::Relaxed) >= INBOX_BYTES_MAX
+        pending.bytes + self.undelivered_bytes.load(Ordering::Relaxed) >= INBOX_BYTES_MAX
     }
 
     /// The bytes of the batches that have arrived since the shard's last turn began.
@@ -481,8 +481,8 @@ impl ShardHandle {
     }
 
     /// Senders that wait for room learn of it with the next [`Self::take`].
-    pub(super) fn set_arrears_bytes(&self, bytes: usize) {
-        self.arrears_bytes.store(bytes, Ordering::Relaxed);
+    pub(super) fn set_undelivered_bytes(&self, bytes: usize) {
+        self.undelivered_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Adds a batch even if the inbox is full. For threads other than shards that limit their own rate.

@@ -13,9 +13,9 @@ fn a_full_inbox_leaves_the_batches_with_their_sender_and_records_it() {
     assert!(!shard.offer(&mut batches, 4) && !shard.offer(&mut batches, 4));
     let received = shard.take();
     assert_eq!((received.batches.len(), received.refused_shards, batches.len()), (1, vec![4], 1));
-    shard.set_arrears_bytes(INBOX_BYTES_MAX);
+    shard.set_undelivered_bytes(INBOX_BYTES_MAX);
     assert!(!shard.offer(&mut batches, 4));
-    shard.set_arrears_bytes(INBOX_BYTES_MAX - 1);
+    shard.set_undelivered_bytes(INBOX_BYTES_MAX - 1);
     assert!(shard.offer(&mut batches, 4) && batches.is_empty());
 }
 

@@ -83,7 +83,7 @@ pub trait PublishWatcher {
 }
 
 /// The shared part of a connection: its actor, its read stream and its outbox hold it, all on one thread.
-pub struct Link {
+pub struct ConnectionState {
     /// The byte stream. Borrowed for the length of one read or write only.
     pub transport: RefCell<Box<dyn Transport>>,
     /// When the connection was accepted.
@@ -149,7 +149,7 @@ pub struct Link {
     pub(super) recorded_offset: Cell<u64>,
 }
 
-impl Link {
+impl ConnectionState {
     pub fn new(transport: Box<dyn Transport>) -> Self {
         Self {
             transport: RefCell::new(transport),

@@ -11,7 +11,7 @@ use super::buffer::OutputBuffer;
 use super::frame::AcknowledgedFrame;
 use super::held::Held;
 use super::inbox::Inspection;
-use super::link::{Link, ResponseGate};
+use super::link::{ConnectionState, ResponseGate};
 use super::meter::ConnectionMeters;
 use super::publish_pace::PublishPace;
 use super::wheel::TICK_MS;
@@ -264,7 +264,7 @@ pub struct Outbox {
     /// Incremented each time this position in the slab is reused.
     pub generation: u32,
     /// The connection; `None` while the position is free.
-    pub link: Option<Rc<Link>>,
+    pub link: Option<Rc<ConnectionState>>,
     /// Counts the connection and its traffic for its topic space, once it has a session.
     pub presence: Option<Presence>,
     pub meters: ConnectionMeters,
@@ -279,7 +279,7 @@ pub struct Outbox {
     pub(super) send_limits: SendLimits,
     /// Whether the outbox is in the shard's list of connections to flush.
     pub dirty: bool,
-    /// Whether the next census visits the outbox.
+    /// Whether the next buffer scan visits the outbox.
     pub is_listed: bool,
     /// QoS 1 and 2 in both directions.
     pub acknowledgements: Option<Box<Acknowledgements>>,

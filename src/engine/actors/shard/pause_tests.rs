@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::flusher::turn;
 use super::inbox::INBOX_BYTES_MAX;
-use super::link::{Link, ResponseGate};
+use super::link::{ConnectionState, ResponseGate};
 use super::tests::{LIMITS, puback, shard_with_one, tick};
 use super::{ShardState, shards};
 use crate::actors::address::slot::OutboxSlot;
@@ -45,7 +45,7 @@ fn a_retained_message_resumes_when_another_shard_has_caught_up() {
     let (all, links) = (shards(2), FakeLinks::default());
     let [mut shard, mut other] =
         [0, 1].map(|it| ShardState::new(it, all.clone(), LIMITS, links.forwarding(1024)));
-    let link = Rc::new(Link::new(Box::new(tokio::io::duplex(64).0)));
+    let link = Rc::new(ConnectionState::new(Box::new(tokio::io::duplex(64).0)));
     let slot = shard.insert(Rc::clone(&link));
     let payload = Some(LargePayload::new(&vec![0; INBOX_BYTES_MAX]));
     for _ in 0..2 {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::buffer::OutputBuffer;
-use super::link::Link;
+use super::link::ConnectionState;
 use super::state::ShardState;
 use crate::actors::address::slot::{LocalSlot, OutboxSlot};
 use crate::clock;
@@ -62,7 +62,7 @@ fn record_allowed(
 impl ShardState {
     /// Records the messages that were buffered since the last write. The output has no device commands.
     #[inline(always)]
-    pub(super) fn record_output(&mut self, index: u32, link: &Link) {
+    pub(super) fn record_output(&mut self, index: u32, link: &ConnectionState) {
         let Some(recorder) = link.recorder.get() else { return };
         let mut recorder = recorder.borrow_mut();
         let count = self.outboxes[index as usize].meters.buffered_messages;
@@ -86,7 +86,7 @@ impl ShardState {
 
     /// Records the messages among the first `bytes` of an output with device commands, unless they are recorded.
     #[cold]
-    pub(super) fn record_gated(&mut self, index: u32, link: &Link, bytes: usize) {
+    pub(super) fn record_gated(&mut self, index: u32, link: &ConnectionState, bytes: usize) {
         let sent_bytes = self.outboxes[index as usize].meters.sent.bytes;
         let start = link.recorded_offset.get().saturating_sub(sent_bytes) as usize;
         if start < bytes {
@@ -97,7 +97,7 @@ impl ShardState {
 
     /// Records the messages in a range of a connection's unwritten bytes.
     #[cold]
-    pub(super) fn record_range(&mut self, index: u32, link: &Link, range: Range<usize>) {
+    pub(super) fn record_range(&mut self, index: u32, link: &ConnectionState, range: Range<usize>) {
         let Some(recorder) = link.recorder.get().filter(|it| !it.borrow().is_off()) else { return };
         let mut recorder = recorder.borrow_mut();
         let Some(mut recording) = recorder.begin(MessageDirection::Out, self.tick(), self.time()) else {

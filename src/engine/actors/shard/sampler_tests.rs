@@ -8,7 +8,7 @@ use crate::actors::address::slot::OutboxSlot;
 use crate::actors::forward::fixture::FakeLinks;
 use crate::actors::shard::backpressure::intake::DeliveryAllowance;
 use crate::actors::shard::flusher::write_now;
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::{OutboxLimits, shards};
 use crate::domain::window::WindowLimits;
 
@@ -23,7 +23,7 @@ const LIMITS: OutboxLimits = OutboxLimits {
 fn shard(number: u16, window: usize) -> (ShardState, OutboxSlot, tokio::io::DuplexStream) {
     let mut shard = ShardState::new(number, shards(2), LIMITS, FakeLinks::default().forwarding(1024));
     let (near, far) = tokio::io::duplex(window);
-    let slot = shard.insert(Rc::new(Link::new(Box::new(far))));
+    let slot = shard.insert(Rc::new(ConnectionState::new(Box::new(far))));
     (shard, slot, near)
 }
 
@@ -78,7 +78,7 @@ fn a_sample_is_dropped_without_a_subscriber_or_on_disconnect() {
     assert_eq!(measured(&shard), 0);
     publish(&mut shard, SAMPLE_INTERVAL, &[slot.into()]);
     shard.remove(slot);
-    let again = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(100).1))));
+    let again = shard.insert(Rc::new(ConnectionState::new(Box::new(tokio::io::duplex(100).1))));
     shard.deliver_plain(again.into(), b"of its successor", &None);
     write_now(&mut shard, again);
     assert_eq!((measured(&shard), shard.sampler.followed.is_some()), (0, false));

@@ -231,7 +231,7 @@ impl SessionFeeds<'_> {
         link.backlog.set(BacklogState::Due);
         link.wake();
         self.shard.bytes += fed.feed.waiting().1;
-        self.shard.list_holder(target.index);
+        self.shard.list_for_scan(target.index);
     }
 
     /// The next queued message, if the connection can accept one now.

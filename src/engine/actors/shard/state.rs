@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::backpressure::buffered_connections::{Holder, ReceiveBuffers};
+use super::backpressure::buffered_connections::{BufferedConnection, ReceiveBuffers};
 use super::backpressure::paused_tenants::PausedTenants;
-use super::backpressure::pending_deliveries::Arrears;
+use super::backpressure::pending_deliveries::PendingDeliveries;
 use super::backpressure::waiters::ShardCredit;
 use super::batches::{Pacing, Queueing, ShardSharedSubscriptions};
 use super::buffer::BufferPool;
 use super::inbox::{ShardBatch, ShardHandle, Shards};
-use super::link::Link;
+use super::link::ConnectionState;
 use super::outbox::Outbox;
 use super::pause::PauseReason;
 use super::pending_command::{BufferedCommand, PendingCommand};
@@ -85,7 +85,7 @@ pub struct ShardState {
     pub(super) pacing: Pacing,
     /// Wakes the scan for revoked certificates, which starts with the first CRL.
     pub(super) revocations: Option<tokio::sync::watch::Sender<RevocationTable>>,
-    pub(super) congested: bool,
+    pub(super) is_inbox_full: bool,
     /// Connections that are paused until this shard is no longer congested.
     pub(super) awaiting_handover: Vec<LocalSlot>,
     /// Connections that exceed their rate; they are read again from the next tick on.
@@ -96,10 +96,10 @@ pub struct ShardState {
     pub(super) fenced: bool,
     pub(super) limits: OutboxLimits,
     pub(super) credit: ShardCredit,
-    /// The connections that the next census visits.
-    pub(super) holders: Vec<Holder>,
+    /// The connections that the next buffer scan visits.
+    pub(super) buffered: Vec<BufferedConnection>,
     pub(super) receiving: ReceiveBuffers,
-    pub(super) arrears: Arrears,
+    pub(super) pending_deliveries: PendingDeliveries,
     pub(super) paused_tenants: PausedTenants,
     pub(super) shards: Shards,
     /// Bytes in all outboxes. A shared payload counts for each of them.
@@ -142,16 +142,16 @@ impl ShardState {
             buffered_commands: BTreeMap::new(),
             pacing: Pacing::default(),
             revocations: None,
-            congested: false,
+            is_inbox_full: false,
             awaiting_handover: Vec::new(),
             slowed: Vec::new(),
             lease: None,
             fenced: false,
             limits,
             credit: ShardCredit::default(),
-            holders: Vec::new(),
+            buffered: Vec::new(),
             receiving: ReceiveBuffers::default(),
-            arrears: Arrears::default(),
+            pending_deliveries: PendingDeliveries::default(),
             paused_tenants: PausedTenants::default(),
             shards,
             bytes: 0,
@@ -214,7 +214,7 @@ impl ShardState {
     }
 
     /// Gives a new connection a slot, which [`Self::remove`] frees.
-    pub fn insert(&mut self, link: Rc<Link>) -> OutboxSlot {
+    pub fn insert(&mut self, link: Rc<ConnectionState>) -> OutboxSlot {
         let index = self.free.pop().unwrap_or_else(|| {
             self.outboxes.push(Outbox::free(self.first_generation));
             u32::try_from(self.outboxes.len() - 1).expect("a shard has fewer than 2^32 connections")

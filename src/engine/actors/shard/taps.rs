@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::link::Link;
+use super::link::ConnectionState;
 use super::outbox::Outbox;
 use super::state::ShardState;
 use crate::actors::address::slot::LocalSlot;
@@ -11,7 +11,7 @@ use crate::actors::client_trace::event::{TracedClient, TracedKind, TracedPacket}
 use crate::actors::client_trace::tap::{ConnectionTap, PacketNotes};
 
 impl ShardState {
-    fn link(&mut self, target: LocalSlot) -> Option<&Link> {
+    fn link(&mut self, target: LocalSlot) -> Option<&ConnectionState> {
         self.get(target)?.link.as_deref()
     }
 
@@ -31,7 +31,7 @@ impl ShardState {
         }
     }
 
-    /// As [`Link::note_traced`].
+    /// As [`ConnectionState::note_traced`].
     #[cold]
     pub fn note_traced(&mut self, target: LocalSlot, note: impl FnOnce(&mut PacketNotes)) {
         if let Some(link) = self.link(target) {
@@ -67,7 +67,7 @@ impl Outbox {
     /// Traces the packets among the first `bytes` of the output that were buffered since the last write.
     #[cold]
     #[inline(never)]
-    pub(super) fn trace_output(&self, link: &Link, bytes: usize) {
+    pub(super) fn trace_output(&self, link: &ConnectionState, bytes: usize) {
         link.with_tap(|tap| {
             let traced_bytes = tap.output_offset.saturating_sub(self.meters.sent.bytes) as usize;
             if traced_bytes < bytes {

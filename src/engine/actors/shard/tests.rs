@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::frame::{AcknowledgedFrame, encode_acknowledged};
-use super::link::Link;
+use super::link::ConnectionState;
 use super::sent_wills::SentWill;
 use super::wheel::TICK_MS;
 use super::{OutboxLimits, ShardState, shards};
@@ -44,16 +44,16 @@ const BACKLOG: usize = 1024 * 1024;
 
 const NONE: [u8; 0] = [];
 
-pub(super) fn shard_with_one() -> (ShardState, Rc<Link>, OutboxSlot) {
+pub(super) fn shard_with_one() -> (ShardState, Rc<ConnectionState>, OutboxSlot) {
     let (shard, link, slot, _) = shard_with_links();
     (shard, link, slot)
 }
 
-fn shard_with_links() -> (ShardState, Rc<Link>, OutboxSlot, FakeLinks) {
+fn shard_with_links() -> (ShardState, Rc<ConnectionState>, OutboxSlot, FakeLinks) {
     let links = FakeLinks::default();
     let mut shard = ShardState::new(0, shards(1), LIMITS, links.forwarding(BACKLOG));
     let (_, far) = tokio::io::duplex(64);
-    let link = Rc::new(Link::new(Box::new(far)));
+    let link = Rc::new(ConnectionState::new(Box::new(far)));
     let slot = shard.insert(Rc::clone(&link));
     (shard, link, slot, links)
 }
@@ -252,7 +252,7 @@ fn a_reused_slot_ignores_acknowledgements_for_its_previous_connection() {
     shard.ship();
     shard.remove(slot);
     let (_, far) = tokio::io::duplex(64);
-    let next = shard.insert(Rc::new(Link::new(Box::new(far))));
+    let next = shard.insert(Rc::new(ConnectionState::new(Box::new(far))));
     assert_eq!(next.index, slot.index);
     publish(&mut shard, next, 2, &[3]);
     taken_by(&mut shard, &[taken(2, 1)]);
@@ -417,11 +417,11 @@ fn the_wait_for_an_unacknowledged_will_times_out() {
 #[test]
 fn a_will_for_a_shard_that_is_behind_is_waited_for_until_it_is_handed_over() {
     let (mut shard, _link, slot, _links) = shard_with_links();
-    shard.congested = true;
+    shard.is_inbox_full = true;
     let has_left = end_with_will(&mut shard, slot, &[]);
     taken_by(&mut shard, &[]);
     assert!(!has_left.get());
-    shard.congested = false;
+    shard.is_inbox_full = false;
     taken_by(&mut shard, &[]);
     assert!(has_left.get());
 }
@@ -464,7 +464,7 @@ fn one_turn_writes_to_every_connection_that_has_room() {
         let mut shard = ShardState::new(0, shards(1), LIMITS, FakeLinks::default().forwarding(BACKLOG));
         let connect = |_| {
             let (near, far) = tokio::io::duplex(64);
-            let link = Rc::new(Link::new(Box::new(far)));
+            let link = Rc::new(ConnectionState::new(Box::new(far)));
             let slot = shard.insert(Rc::clone(&link));
             shard.send_packet(slot, b"\xd0\0");
             (near, link)
@@ -493,7 +493,7 @@ fn a_live_message_does_not_wait_behind_a_fleet_that_wakes() {
     shard.feeds().take_page(awake.into(), QueuePage::default());
     actix_rt::System::new().block_on(async {
         for _ in 0..100 {
-            let waking = shard.insert(Rc::new(Link::new(Box::new(tokio::io::duplex(64).0))));
+            let waking = shard.insert(Rc::new(ConnectionState::new(Box::new(tokio::io::duplex(64).0))));
             shard.feeds().begin(waking.into(), address, Stamp::default(), false, Urgency::Immediate);
             shard.fed(waking.into(), page());
         }

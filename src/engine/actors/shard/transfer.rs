@@ -89,8 +89,8 @@ impl ShardState {
     }
 
     /// Whether another shard's inbox is full. This shard does not read its sockets meanwhile.
-    pub fn congested(&self) -> bool {
-        self.congested
+    pub fn is_inbox_full(&self) -> bool {
+        self.is_inbox_full
     }
 
     /// Sends all buffered messages now, so that a message that goes through the Raft log cannot overtake them. Returns
@@ -101,10 +101,10 @@ impl ShardState {
             return None;
         }
         // Only the flusher may clear `congested`, because it also wakes the connections.
-        if !self.congested {
+        if !self.is_inbox_full {
             self.hand_over();
         }
-        if self.congested {
+        if self.is_inbox_full {
             self.awaiting_handover.push(LocalSlot::from(slot));
             return None;
         }
@@ -119,10 +119,10 @@ impl ShardState {
     }
 
     pub(super) fn hand_over(&mut self) {
-        self.congested = false;
+        self.is_inbox_full = false;
         for (number, batches) in self.outgoing.iter_mut().enumerate() {
             if !batches.is_empty() && !self.shards[number].offer(batches, self.number) {
-                self.congested = true;
+                self.is_inbox_full = true;
             }
         }
     }

@@ -81,7 +81,7 @@ impl ShardState {
     /// Stops waiting for wills that all receivers have. Called when this turn's messages were handed over to the other
     /// shards.
     pub(super) fn finish_wills(&mut self) {
-        if self.wills.taken.is_empty() || self.congested {
+        if self.wills.taken.is_empty() || self.is_inbox_full {
             return;
         }
         for target in std::mem::take(&mut self.wills.taken) {

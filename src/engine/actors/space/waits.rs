@@ -9,7 +9,7 @@ use super::traffic::TenantKey;
 
 /// Shorter waits are part of every burst.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
-/// A wait is over once no census has found it for this long.
+/// A wait is over once no buffer scan has found it for this long.
 const OVER_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,7 @@ struct TenantWait {
 pub struct MemoryWaits(Mutex<HashMap<TenantKey, TenantWait>>);
 
 impl MemoryWaits {
-    /// Records the number of each tenant's waiters in a census.
+    /// Records the number of each tenant's waiters in a buffer scan.
     pub fn note(&self, waiters: HashMap<TenantKey, u64>, now: Instant) {
         let mut waits = self.0.lock();
         waits.retain(|_, wait| now.saturating_duration_since(wait.seen_at) < OVER_AFTER);

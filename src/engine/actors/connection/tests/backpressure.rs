@@ -1,4 +1,5 @@
-//! Tests the waits for arrears and for a congested node, each with a close, a takeover and a short keep-alive.
+//! Tests the waits for pending deliveries and for a congested node, each with a close, a takeover and a short
+//! keep-alive.
 
 use super::forwarding::{OTHER, ping};
 use super::sessions::until;
@@ -46,7 +47,7 @@ impl World {
         let allowance = MemoryAllowance {
             credit_bytes,
             measure_after_bytes: 1,
-            held_bytes_max: u64::MAX,
+            reserved_bytes_max: u64::MAX,
             overdraft_bytes_max: usize::MAX,
         };
         self.environment.budget().renew(allowance);
@@ -54,8 +55,8 @@ impl World {
         self.environment.shards[0].control(shard::Control::Continue);
     }
 
-    /// Leaves the message "old" to topic `a` in the arrears. Each tick serves one of the large messages before it.
-    /// Returns their subscriber, whose slot no other connection may get.
+    /// Leaves the message "old" to topic `a` in the pending deliveries. Each tick serves one of the large messages
+    /// before it. Returns their subscriber, whose slot no other connection may get.
     async fn fall_behind(&self) -> DuplexStream {
         let reader = self.subscriber("large", QoS::AtMostOnce).await;
         self.set_credit(0);
@@ -89,7 +90,8 @@ impl World {
         client
     }
 
-    /// A subscriber of `a` whose second SUBSCRIBE waits for the arrears, and the result of [`Self::fall_behind`].
+    /// A subscriber of `a` whose second SUBSCRIBE waits for the pending deliveries, and the result of
+    /// [`Self::fall_behind`].
     async fn paused_subscriber(&self, keep_alive_s: u16) -> (DuplexStream, DuplexStream) {
         let mut client = self.named("app", keep_alive_s).await;
         subscribe(&mut client, "a", QoS::AtMostOnce).await;
@@ -203,7 +205,7 @@ async fn the_packets_behind_a_waiting_subscribe_survive_a_takeover() {
 
 /// A CONNECT delivered the whole inbox in one call, so that the new session could not overtake a last will.
 #[actix_rt::test]
-async fn a_new_session_begins_at_once_but_its_messages_follow_the_arrears() {
+async fn a_new_session_begins_at_once_but_its_messages_follow_the_pending_deliveries() {
     let world = World::new().await;
     let mut app = world.subscriber("a", QoS::AtMostOnce).await;
     let _reader = world.fall_behind().await;

@@ -1,8 +1,8 @@
-//! Weighs the connections that have pending data, and applies the node's verdict after a measurement.
+//! Weighs the connections that have pending data, and applies the node's limits after a measurement.
 
 use std::sync::Arc;
 
-use super::buffered_connections::{Holder, MemoryVerdict, ShardCensus};
+use super::buffered_connections::{BufferedConnection, ShardLimits, ShardScan};
 use super::reading::check_reserved_bytes;
 use super::waiters::ConnectionWork;
 use crate::actors::address::slot::LocalSlot;
@@ -10,7 +10,7 @@ use crate::actors::close::CloseReason;
 use crate::actors::read_ahead::ReadAhead;
 use crate::actors::shard::buffer::BufferPool;
 use crate::actors::shard::inbox::INBOX_BYTES_MAX;
-use crate::actors::shard::link::{LargePacket, Link};
+use crate::actors::shard::link::{ConnectionState, LargePacket};
 use crate::actors::shard::outbox::Outbox;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::state::ShardState;
@@ -26,9 +26,9 @@ pub(in crate::actors::shard) const SETTLING_TICKS: u32 = 4;
 /// The estimated data in a socket that is not writable. The kernel fills its last segment beyond the limit.
 const BLOCKED_SOCKET_BYTES: usize = UNSENT_BYTES_MAX as usize * 3 / 2;
 
-/// When a census takes place.
+/// When a buffer scan takes place.
 #[derive(Clone, Copy)]
-struct CensusTime {
+struct ScanTime {
     tick: u32,
     /// For how long measurements have granted no credit, if the last one has not.
     ticks_without_credit: Option<u32>,
@@ -39,7 +39,7 @@ struct CensusTime {
 
 /// Whether the client has kept a large packet incomplete for too long. The time restarts while the server is not
 /// reading.
-fn check_packet_overdue(link: &Link, tick: u32) -> bool {
+fn check_packet_overdue(link: &ConnectionState, tick: u32) -> bool {
     let mut packet = link.large_packet.get();
     let (LargePacket::Arriving { since_tick } | LargePacket::Admitted { since_tick, .. }) = &mut packet
     else {
@@ -54,12 +54,12 @@ fn check_packet_overdue(link: &Link, tick: u32) -> bool {
 }
 
 /// Whether the server is the reason why a connection's output does not advance. An unwritable socket rules that out.
-fn is_output_held_up(link: &Link) -> bool {
+fn is_output_held_up(link: &ConnectionState) -> bool {
     !link.write_blocked.get() && (link.is_held_up() || link.is_waiting_for(ConnectionWork::Write))
 }
 
 /// The state of a publisher that is paused for memory, if its acknowledgements may be on their way behind its messages.
-fn paused_publisher(outbox: &Outbox, link: &Link, time: CensusTime) -> Option<PausedPublisher> {
+fn paused_publisher(outbox: &Outbox, link: &ConnectionState, time: ScanTime) -> Option<PausedPublisher> {
     if !link.is_paused_for(PauseReason::Memory) || outbox.inspect(time.tick).in_flight_messages == 0 {
         return None;
     }
@@ -68,14 +68,14 @@ fn paused_publisher(outbox: &Outbox, link: &Link, time: CensusTime) -> Option<Pa
 }
 
 /// Whether a backlog needs acknowledgements to shrink, and not only a client that reads.
-fn awaits_acknowledgements(outbox: &Outbox, link: &Link) -> bool {
+fn awaits_acknowledgements(outbox: &Outbox, link: &ConnectionState) -> bool {
     !link.write_blocked.get()
         || outbox.acknowledgements.as_ref().is_some_and(|it| it.window.waiting_messages() > 0)
 }
 
 /// Frees the copies that a connection keeps for resending, if its acknowledgements may be behind its own messages.
 /// Those may in turn wait for this very memory. Returns the freed bytes.
-fn drop_resend_copies(outbox: &mut Outbox, link: &Link, time: CensusTime) -> usize {
+fn drop_resend_copies(outbox: &mut Outbox, link: &ConnectionState, time: ScanTime) -> usize {
     let is_unread = link.large_packet.get() == LargePacket::Waiting
         || paused_publisher(outbox, link, time).is_some_and(|it| it.is_full);
     let is_sending = time.tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
@@ -88,9 +88,9 @@ fn drop_resend_copies(outbox: &mut Outbox, link: &Link, time: CensusTime) -> usi
     window.drop_sent_frames(|frame| frame.assigned.is_some())
 }
 
-impl Holder {
+impl BufferedConnection {
     /// For how many ticks the client has neither read nor acknowledged.
-    fn check_stalled_ticks(&mut self, outbox: &Outbox, link: &Link, tick: u32) -> u32 {
+    fn check_stalled_ticks(&mut self, outbox: &Outbox, link: &ConnectionState, tick: u32) -> u32 {
         let awaited = outbox.acknowledgements.as_ref().and_then(|state| state.window.first_in_flight());
         let queued = outbox.feed.as_ref().and_then(|fed| fed.feed.first_in_flight()).unwrap_or(0);
         let sent = outbox.meters.sent.bytes.wrapping_add(queued);
@@ -100,7 +100,13 @@ impl Holder {
 
     /// Whether a large backlog fails to shrink although the node has no credit. Messages that do not wait refill such
     /// a backlog, so it would withhold the credit from all other clients permanently.
-    fn check_falls_behind(&mut self, outbox: &Outbox, link: &Link, is_large: bool, time: CensusTime) -> bool {
+    fn check_falls_behind(
+        &mut self,
+        outbox: &Outbox,
+        link: &ConnectionState,
+        is_large: bool,
+        time: ScanTime,
+    ) -> bool {
         let has_settled = time.ticks_without_credit.is_some_and(|ticks| ticks >= SETTLING_TICKS);
         let is_excused = !has_settled || !is_large || time.is_refill_tolerated || is_output_held_up(link);
         let smallest =
@@ -110,7 +116,7 @@ impl Holder {
 
     /// Whether the client's publishes wait for something that has stopped, such as a partition, and cannot grow much
     /// meanwhile. Without credit, this stops reading such a client.
-    fn check_input_stuck(&mut self, outbox: &Outbox, link: &Link, time: CensusTime) -> bool {
+    fn check_input_stuck(&mut self, outbox: &Outbox, link: &ConnectionState, time: ScanTime) -> bool {
         let unfinished = outbox.acknowledgements.as_ref().filter(|state| state.unfinished_bytes > 0);
         let progress = unfinished.map_or(outbox.meters.received.bytes, |state| state.first_pending.into());
         let is_excused = unfinished.is_none() && !link.is_paused();
@@ -125,9 +131,15 @@ impl Holder {
     }
 }
 
-impl ShardCensus {
+impl ShardScan {
     /// Returns false if the connection holds nothing.
-    fn add(&mut self, holder: &mut Holder, outbox: &mut Outbox, link: &Link, time: CensusTime) -> bool {
+    fn add(
+        &mut self,
+        connection: &mut BufferedConnection,
+        outbox: &mut Outbox,
+        link: &ConnectionState,
+        time: ScanTime,
+    ) -> bool {
         let tick = time.tick;
         let unfinished = outbox.acknowledgements.as_mut().map_or(0, |state| {
             state.window.shrink_if_large();
@@ -141,9 +153,9 @@ impl ShardCensus {
 
         let ticks_max = if output_bytes > SMALL_BACKLOG_BYTES { BACKLOG_TICKS_MAX } else { PACKET_TICKS_MAX };
         let falls_behind =
-            holder.check_falls_behind(outbox, link, sending as u64 > SMALL_BACKLOG_BYTES, time);
+            connection.check_falls_behind(outbox, link, sending as u64 > SMALL_BACKLOG_BYTES, time);
         let stalled_ticks =
-            if sending_and_socket > 0 { holder.check_stalled_ticks(outbox, link, tick) } else { 0 };
+            if sending_and_socket > 0 { connection.check_stalled_ticks(outbox, link, tick) } else { 0 };
         let is_stalled = falls_behind || stalled_ticks >= ticks_max;
         let is_packet_overdue = check_packet_overdue(link, tick);
         let holding = ConnectionMemory {
@@ -152,7 +164,7 @@ impl ShardCensus {
             overdue_input_bytes: if is_packet_overdue { input_bytes } else { 0 },
             paused: paused_publisher(outbox, link, time).filter(|_| awaits_acknowledgements(outbox, link)),
         };
-        self.holdings.extend(holding.may_be_shed().then_some((holder.target, outbox.tenant(), holding)));
+        self.holdings.extend(holding.may_be_shed().then_some((connection.target, outbox.tenant(), holding)));
         self.outbox_bytes += (sending + held) as u64;
         self.excess_bytes += outbox.excess_weight((sending + held) as u64);
 
@@ -163,7 +175,7 @@ impl ShardCensus {
             // A full socket drains as the client reads, whatever the client itself waits for.
             _ if link.write_blocked.get() => false,
             true if holding.is_unread() => !holding.is_worth_reading(),
-            true => holder.output.idle_ticks(tick) >= BACKLOG_TICKS_MAX,
+            true => connection.output.idle_ticks(tick) >= BACKLOG_TICKS_MAX,
             false => waits_to_read,
         };
         let is_draining = !falls_behind
@@ -175,7 +187,7 @@ impl ShardCensus {
         let is_silent = silent_ticks >= BACKLOG_TICKS_MAX || is_packet_overdue;
         self.promised_bytes += check_reserved_bytes(link, is_silent) as u64;
         let is_receiving = link.is_paused() || silent_ticks <= 1;
-        if !holder.check_input_stuck(outbox, link, time) {
+        if !connection.check_input_stuck(outbox, link, time) {
             let is_advancing = is_receiving && !is_packet_overdue && !waits_to_read && !waits_to_publish;
             draining_bytes +=
                 unfinished as u64 * COPIES_PER_READ + if is_advancing { input_bytes } else { 0 };
@@ -188,70 +200,70 @@ impl ShardCensus {
 }
 
 impl ShardState {
-    /// Makes sure that the next census visits a connection.
+    /// Makes sure that the next buffer scan visits a connection.
     #[inline]
-    pub fn list_holder(&mut self, index: u32) {
+    pub fn list_for_scan(&mut self, index: u32) {
         let outbox = &mut self.outboxes[index as usize];
         if !std::mem::replace(&mut outbox.is_listed, true) {
-            self.holders.push(Holder::new(LocalSlot { index, generation: outbox.generation }));
+            self.buffered.push(BufferedConnection::new(LocalSlot { index, generation: outbox.generation }));
         }
     }
 
     /// Weighs the listed connections, and forgets the ones that have become idle.
     #[cold]
-    pub(in crate::actors::shard) fn take_census(&mut self) -> ShardCensus {
-        let (mut census, tick) = (ShardCensus::default(), self.tick());
+    pub(in crate::actors::shard) fn scan_buffers(&mut self) -> ShardScan {
+        let (mut scan, tick) = (ShardScan::default(), self.tick());
         let ticks_without_credit = self.credit.withheld_since_tick.map(|since| tick.wrapping_sub(since));
         let is_short_of_memory = self.is_short_of_memory();
         let tolerated = self.credit.tolerates_refills.then(|| Arc::clone(&self.credit.lagging_tenants));
         let plain_bytes_max = self.plain_limit();
         let (is_scarce, mut freed_bytes) = (self.credit.prefetch_bytes_max.is_some(), 0);
-        let mut holders = std::mem::take(&mut self.holders);
-        holders.retain_mut(|holder| {
-            let Some(outbox) = self.get(holder.target) else { return false };
+        let mut buffered = std::mem::take(&mut self.buffered);
+        buffered.retain_mut(|connection| {
+            let Some(outbox) = self.get(connection.target) else { return false };
             let link = outbox.link.clone().filter(|link| !link.is_closing());
             let is_refill_tolerated = tolerated.as_ref().is_some_and(|it| it.contains(&outbox.tenant()));
-            let time = CensusTime { tick, ticks_without_credit, is_short_of_memory, is_refill_tolerated };
+            let time = ScanTime { tick, ticks_without_credit, is_short_of_memory, is_refill_tolerated };
             if let Some(link) = link.as_deref().filter(|_| is_scarce) {
                 freed_bytes += drop_resend_copies(outbox, link, time);
             }
-            outbox.is_listed = link.is_some_and(|link| census.add(holder, outbox, &link, time));
+            outbox.is_listed = link.is_some_and(|link| scan.add(connection, outbox, &link, time));
             if !outbox.is_listed {
                 outbox.reset_send_limits(plain_bytes_max);
             }
             outbox.is_listed
         });
-        self.holders = holders;
+        self.buffered = buffered;
         self.bytes -= freed_bytes;
-        census.promised_bytes += self.paid_bytes() as u64;
-        census.waiters = self.credit.waiters.counts();
-        self.handle().buffered_bytes.set(census.outbox_bytes);
-        census
+        scan.promised_bytes += self.paid_bytes() as u64;
+        scan.waiters = self.credit.waiters.counts();
+        self.handle().buffered_bytes.set(scan.outbox_bytes);
+        scan
     }
 
     #[cold]
-    pub(in crate::actors::shard) fn follow_verdict(&mut self, verdict: MemoryVerdict) {
-        self.renew_credit(verdict.is_credit_withheld);
-        self.credit.lagging_tenants = verdict.lagging_tenants;
-        self.credit.tolerates_refills = verdict.tolerates_refills;
-        self.credit.heavy_tenants = verdict.heavy_tenants;
-        self.credit.spare_bytes = verdict.spare_credit_bytes;
-        self.credit.prefetch_bytes_max = verdict.prefetch_bytes_max;
-        self.cap_backlogs(verdict.are_outboxes_full, verdict.is_scarce);
-        self.arrears.bytes_max = verdict.arrears_bytes_max.min(INBOX_BYTES_MAX);
-        self.nodes.set_window(verdict.link_window_bytes);
+    pub(in crate::actors::shard) fn apply_limits(&mut self, limits: ShardLimits) {
+        self.renew_credit(limits.is_credit_withheld);
+        self.credit.lagging_tenants = limits.lagging_tenants;
+        self.credit.tolerates_refills = limits.tolerates_refills;
+        self.credit.heavy_tenants = limits.heavy_tenants;
+        self.credit.spare_bytes = limits.spare_credit_bytes;
+        self.credit.prefetch_bytes_max = limits.prefetch_bytes_max;
+        self.cap_backlogs(limits.are_outboxes_full, limits.is_scarce);
+        self.pending_deliveries.bytes_max = limits.undelivered_bytes_max.min(INBOX_BYTES_MAX);
+        self.nodes.set_window(limits.link_window_bytes);
         self.fit_receive_buffers();
-        if verdict.is_scarce {
+        if limits.is_scarce {
             self.pool = BufferPool::default();
         }
-        for target in verdict.read_ahead {
+        for target in limits.read_ahead {
             if let Some(link) = self.get(target).and_then(|outbox| outbox.link.clone()) {
                 link.with_ahead(ReadAhead::extend);
                 link.wake();
             }
         }
-        let mut spill_bytes = verdict.spill_bytes;
-        for (target, reason) in verdict.shed {
+        let mut spill_bytes = limits.spill_bytes;
+        for (target, reason) in limits.shed {
             if let CloseReason::SlowSubscriber(limit) = reason {
                 if !self.spill(target, &mut spill_bytes) {
                     self.close_at_limit(target, limit);

@@ -1,4 +1,4 @@
-//! The connections of a shard that hold memory, and what a [census](super::buffer_scan) reports about them.
+//! The connections of a shard that hold memory, and what a [buffer scan](super::buffer_scan) reports about them.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::domain::shedding::ConnectionMemory;
 
 /// A connection that may have pending data. Idle connections are not listed, so that they cost no CPU.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::actors::shard) struct Holder {
+pub(in crate::actors::shard) struct BufferedConnection {
     pub target: LocalSlot,
     /// Changes when the client reads or acknowledges.
     pub output: ProgressWatch,
@@ -21,14 +21,14 @@ pub(in crate::actors::shard) struct Holder {
     pub input: ProgressWatch,
 }
 
-impl Holder {
+impl BufferedConnection {
     pub(in crate::actors::shard) fn new(target: LocalSlot) -> Self {
         let unseen = ProgressWatch::default();
         Self { target, output: unseen, backlog: unseen, input: unseen }
     }
 }
 
-/// A number that changes with a connection's progress, as of the last census.
+/// A number that changes with a connection's progress, as of the last buffer scan.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::actors::shard) struct ProgressWatch {
     pub value: Option<u64>,
@@ -63,7 +63,7 @@ impl ProgressWatch {
 
 /// What the connections of one shard hold. A shared payload is divided among its receivers.
 #[derive(Debug, Default)]
-pub struct ShardCensus {
+pub struct ShardScan {
     /// The bytes that are unwritten or unacknowledged.
     pub outbox_bytes: u64,
     /// The part of those that the sockets would not hold.
@@ -91,7 +91,7 @@ pub(in crate::actors::shard) struct ReceiveBuffers {
 
 /// What a shard must do after a measurement.
 #[derive(Debug, Clone, Default)]
-pub struct MemoryVerdict {
+pub struct ShardLimits {
     /// Whether the measurement has granted no credit at all.
     pub is_credit_withheld: bool,
     /// Whether all outboxes together exceed `limits.outboxes_bytes_max`.
@@ -103,8 +103,8 @@ pub struct MemoryVerdict {
     /// This shard's part of the credit for all but the `heavy_tenants`.
     pub spare_credit_bytes: u64,
     pub heavy_tenants: Arc<HashSet<TenantKey>>,
-    /// How much memory each shard's arrears may take while they wait for credit.
-    pub arrears_bytes_max: usize,
+    /// How much memory each shard's pending deliveries may take while they wait for credit.
+    pub undelivered_bytes_max: usize,
     /// See [`crate::domain::memory::MemoryUse::link_window_bytes`].
     pub link_window_bytes: usize,
     /// Whether to free the pooled buffers.

@@ -10,7 +10,7 @@
 
 use super::waiters::{ConnectionWork, CreditClaim, CreditWaiter, TURN_BYTES_MAX};
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::state::ShardState;
 use crate::actors::space::traffic::TenantKey;
@@ -139,7 +139,7 @@ impl ShardState {
     /// woken later. A connection with nothing to write or acknowledge may send one small message without credit.
     pub(in crate::actors::shard) fn spend_on_backlog(&mut self, target: LocalSlot, bytes: usize) -> bool {
         let Some(outbox) = self.get(target) else { return true };
-        let is_waiting = |link: &Link| link.is_waiting_for(ConnectionWork::Backlog);
+        let is_waiting = |link: &ConnectionState| link.is_waiting_for(ConnectionWork::Backlog);
         let is_exempt = bytes <= SMALL_WORK_BYTES
             && outbox.bytes() == outbox.held.as_ref().map_or(0, |held| held.bytes())
             && !outbox.link.as_deref().is_some_and(is_waiting);

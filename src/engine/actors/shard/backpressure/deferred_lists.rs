@@ -1,7 +1,7 @@
 //! Limits the memory of the subscriber lists in the messages that a closing connection leaves to the inboxes.
 //!
 //! Each topic has its own list, which can be much larger than a message. No credit pays for these lists, and the
-//! [arrears](super::pending_deliveries) merge them only after the connection has handled all of its packets.
+//! [pending deliveries](super::pending_deliveries) merge them only after the connection has handled all of its packets.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Delivers the messages of the inbox. See "Inboxes" in `src/engine/DESIGN.md`.
 //!
 //! A turn delivers only so much, and a message that no publisher of this node has paid for needs credit. What is left
-//! becomes its tenant's [arrears](super::pending_deliveries). Nothing ever finishes the arrears in one call: work that must not
-//! overtake them queues up behind them.
+//! becomes its tenant's [pending deliveries](super::pending_deliveries). Nothing ever finishes the pending deliveries
+//! in one call: work that must not overtake them queues up behind them.
 
 use std::sync::Arc;
 
-use super::pending_deliveries::{ArrearsEntry, TenantArrears};
+use super::pending_deliveries::{PendingEntry, TenantDeliveries};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::shard::inbox::{Control, Delivery, INBOX_BYTES_MAX, ShardBatch};
 use crate::actors::shard::state::ShardState;
@@ -14,7 +14,7 @@ use crate::actors::space::traffic::TenantKey;
 use crate::domain::memory::SMALL_WORK_BYTES;
 use crate::mqtt::packet::burst::Burst;
 
-/// Arrears ask for this much credit at a time, because they stand for many publishers.
+/// Pending deliveries ask for this much credit at a time, because they stand for many publishers.
 const GRANT_BYTES: usize = 256 << 10;
 /// The same while only the tick serves waiters. More would keep the backlogs of slow subscribers from shrinking.
 const TICK_GRANT_BYTES: usize = 32 << 10;
@@ -44,19 +44,19 @@ pub(in crate::actors::shard) enum BatchProgress {
 }
 
 impl ShardState {
-    /// Delivers new batches, or adds them to the arrears. Returns what is left of the turn for
-    /// [`Self::deliver_arrears`]: at least half, if there were arrears before.
+    /// Delivers new batches, or adds them to the pending deliveries. Returns what is left of the turn for
+    /// [`Self::deliver_pending`]: at least half, if there were pending deliveries before.
     // Inlined, because a call costs 2 to 6 % of the instructions of a message.
     #[inline(always)]
     pub(in crate::actors::shard) fn receive(&mut self, batches: Vec<ShardBatch>) -> usize {
         let turn_bytes = if self.awaits_measurement() { 0 } else { self.credit.turn_bytes_max };
-        let reserved_bytes = if self.arrears.is_empty() { 0 } else { turn_bytes / 2 };
+        let reserved_bytes = if self.pending_deliveries.is_empty() { 0 } else { turn_bytes / 2 };
         let mut allowance = DeliveryAllowance::new(turn_bytes - reserved_bytes);
         for mut batch in batches {
-            if !self.arrears.is_empty() && self.arrears.has(batch.tenant)
+            if !self.pending_deliveries.is_empty() && self.pending_deliveries.has(batch.tenant)
                 || self.deliver_batch(&mut batch, &mut allowance) != BatchProgress::Finished
             {
-                self.arrears.push(batch);
+                self.pending_deliveries.push(batch);
             }
         }
         allowance.turn_bytes + reserved_bytes
@@ -65,71 +65,73 @@ impl ShardState {
     /// Divides `turn_bytes` between the tenants, and adds the controls that they reach to `due`. Returns whether
     /// another turn must follow.
     #[cold]
-    pub(in crate::actors::shard) fn deliver_arrears(
+    pub(in crate::actors::shard) fn deliver_pending(
         &mut self,
         mut turn_bytes: usize,
         due: &mut Vec<Control>,
     ) -> bool {
-        let (tenants, bytes_max) = (self.arrears.tenant_count(), self.arrears.bytes_max);
+        let (tenants, bytes_max) =
+            (self.pending_deliveries.tenant_count(), self.pending_deliveries.bytes_max);
         // Sources that do not pause, such as last wills and older nodes, must not fill the memory or stop the links.
         // This node's publishers do pause, so their messages must not force a broadcast out.
-        let is_full = self.arrears.unpaid_bytes() >= bytes_max || self.arrears.bytes() >= INBOX_BYTES_MAX;
-        let mut ready = self.arrears.ready_count();
+        let is_full = self.pending_deliveries.unpaid_bytes() >= bytes_max
+            || self.pending_deliveries.bytes() >= INBOX_BYTES_MAX;
+        let mut ready = self.pending_deliveries.ready_count();
         let has_work = ready > 0 || is_full;
         for _ in 0..tenants {
             if turn_bytes == 0 {
                 break;
             }
-            let Some((tenant, mut arrears)) = self.arrears.begin_turn() else { break };
-            let may_wait = !is_full || arrears.bytes < bytes_max / tenants;
-            if arrears.awaited_bytes == 0 || !may_wait {
+            let Some((tenant, mut pending)) = self.pending_deliveries.begin_turn() else { break };
+            let may_wait = !is_full || pending.bytes < bytes_max / tenants;
+            if pending.awaited_bytes == 0 || !may_wait {
                 let share = turn_bytes.div_ceil(ready.max(1));
-                ready -= usize::from(arrears.awaited_bytes == 0);
-                let granted_bytes = arrears.granted_bytes;
+                ready -= usize::from(pending.awaited_bytes == 0);
+                let granted_bytes = pending.granted_bytes;
                 let mut allowance = DeliveryAllowance { turn_bytes: share, granted_bytes, may_wait };
-                self.deliver_to_tenant(tenant, &mut arrears, &mut allowance, due);
-                arrears.granted_bytes = allowance.granted_bytes;
+                self.deliver_to_tenant(tenant, &mut pending, &mut allowance, due);
+                pending.granted_bytes = allowance.granted_bytes;
                 turn_bytes -= share - allowance.turn_bytes;
             }
-            self.arrears.end_turn(tenant, arrears);
+            self.pending_deliveries.end_turn(tenant, pending);
         }
-        self.arrears.update_congestion(&self.nodes.shared().congestion);
-        self.handle().set_arrears_bytes(self.arrears.bytes());
+        self.pending_deliveries.update_congestion(&self.nodes.shared().congestion);
+        self.handle().set_undelivered_bytes(self.pending_deliveries.bytes());
         has_work && !self.awaits_measurement()
     }
 
     fn deliver_to_tenant(
         &mut self,
         tenant: TenantKey,
-        arrears: &mut TenantArrears,
+        pending: &mut TenantDeliveries,
         allowance: &mut DeliveryAllowance,
         due: &mut Vec<Control>,
     ) {
-        while let Some(entry) = arrears.entries.pop_front() {
+        while let Some(entry) = pending.entries.pop_front() {
             let (mut batch, bytes) = match entry {
-                ArrearsEntry::Batch(batch, bytes) => (batch, bytes),
-                ArrearsEntry::Control(control) => {
+                PendingEntry::Batch(batch, bytes) => (batch, bytes),
+                PendingEntry::Control(control) => {
                     due.push(control);
                     continue;
                 }
             };
             let first = batch.delivered;
             let progress = self.deliver_batch(&mut batch, allowance);
-            arrears.cost_bytes -= batch.cost_bytes_of(first..batch.delivered);
+            pending.cost_bytes -= batch.cost_bytes_of(first..batch.delivered);
             if progress == BatchProgress::Finished {
-                arrears.bytes -= bytes;
-                arrears.unpaid_bytes -= if batch.is_paid { 0 } else { bytes };
+                pending.bytes -= bytes;
+                pending.unpaid_bytes -= if batch.is_paid { 0 } else { bytes };
                 continue;
             }
-            arrears.entries.push_front(ArrearsEntry::Batch(batch, bytes));
+            pending.entries.push_front(PendingEntry::Batch(batch, bytes));
             if let BatchProgress::NeedsCredit(needed_bytes) = progress {
                 let is_withheld = self.credit.withheld_since_tick.is_some();
                 let bytes_max = if is_withheld { TICK_GRANT_BYTES } else { GRANT_BYTES };
-                arrears.awaited_bytes = arrears.cost_bytes.clamp(1, bytes_max).max(needed_bytes);
-                arrears.has_waited = is_withheld || self.credit.prefetch_bytes_max.is_some();
+                pending.awaited_bytes = pending.cost_bytes.clamp(1, bytes_max).max(needed_bytes);
+                pending.has_waited = is_withheld || self.credit.prefetch_bytes_max.is_some();
                 let handle = Arc::clone(&self.shards[usize::from(self.number)]);
-                let resume = move |promise| handle.control(Control::ArrearsCredit(tenant, promise));
-                self.promise_later(tenant, arrears.awaited_bytes, resume);
+                let resume = move |promise| handle.control(Control::DeliveryCredit(tenant, promise));
+                self.promise_later(tenant, pending.awaited_bytes, resume);
             }
             return;
         }
@@ -201,25 +203,26 @@ impl ShardState {
         BatchProgress::Finished
     }
 
-    /// Queues a control behind the arrears if it must follow its connection's earlier messages. Otherwise returns it.
+    /// Queues a control behind the pending deliveries if it must follow its connection's earlier messages. Otherwise
+    /// returns it.
     #[cold]
-    pub(in crate::actors::shard) fn queue_behind_arrears(&mut self, control: Control) -> Option<Control> {
+    pub(in crate::actors::shard) fn queue_behind_pending(&mut self, control: Control) -> Option<Control> {
         let Some(target) = control.follows_messages_of() else { return Some(control) };
         let tenant = self.tenant_of(target);
-        let Some(arrears) = self.arrears.owed_to(tenant, target) else { return Some(control) };
-        arrears.entries.push_back(ArrearsEntry::Control(control));
+        let Some(pending) = self.pending_deliveries.owed_to(tenant, target) else { return Some(control) };
+        pending.entries.push_back(PendingEntry::Control(control));
         None
     }
 
     /// Whether messages of the tenant are on their way to connections of this shard.
     pub fn has_undelivered(&self, tenant: TenantKey) -> bool {
-        self.arrears.has(tenant) || self.has_untaken(tenant)
+        self.pending_deliveries.has(tenant) || self.has_untaken(tenant)
     }
 
     /// Whether a message may be on its way to this connection.
     pub fn may_owe(&mut self, target: LocalSlot) -> bool {
         let tenant = self.tenant_of(target);
-        self.arrears.owed_to(tenant, target).is_some() || self.has_untaken(tenant)
+        self.pending_deliveries.owed_to(tenant, target).is_some() || self.has_untaken(tenant)
     }
 
     fn has_untaken(&self, tenant: TenantKey) -> bool {
@@ -232,6 +235,6 @@ impl ShardState {
         let unsent = self.outgoing.iter().flatten().filter(|batch| batch.is_paid);
         unsent.map(ShardBatch::cost_bytes).sum::<usize>()
             + self.handle().paid_bytes()
-            + self.arrears.paid_bytes()
+            + self.pending_deliveries.paid_bytes()
     }
 }

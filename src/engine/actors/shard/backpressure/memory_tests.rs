@@ -12,13 +12,13 @@ use super::waiters::{ConnectionWork, CreditQueue, CreditWaiter};
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::forward::fixture::FakeLinks;
-use crate::actors::memory_control::{NodeCensus, StorageWork};
+use crate::actors::memory_control::{NodeScan, StorageWork};
 use crate::actors::message::OutgoingMessage;
 use crate::actors::message::route::PacketOptions;
 use crate::actors::shard::delivery::Room;
 use crate::actors::shard::flusher::turn;
 use crate::actors::shard::frame::{AcknowledgedFrame, encode_acknowledged};
-use crate::actors::shard::link::{BacklogState, LargePacket, Link};
+use crate::actors::shard::link::{BacklogState, ConnectionState, LargePacket};
 use crate::actors::shard::pause::PauseReason;
 use crate::actors::shard::{OutboxLimits, ShardState, shards};
 use crate::actors::space::traffic::{Presence, TenantKey, Traffic};
@@ -51,7 +51,7 @@ pub(in crate::actors::shard) struct SmallNode {
     peers: Vec<tokio::io::DuplexStream>,
 }
 
-pub(in crate::actors::shard) type TestClient = (LocalSlot, Rc<Link>);
+pub(in crate::actors::shard) type TestClient = (LocalSlot, Rc<ConnectionState>);
 
 fn frame(bytes: usize) -> AcknowledgedFrame {
     let payload = vec![7; bytes];
@@ -76,13 +76,13 @@ impl SmallNode {
         }
     }
 
-    /// Takes a census, renews the budget, and lets the shard use it.
+    /// Takes a buffer scan, renews the budget, and lets the shard use it.
     pub async fn measure(&mut self, used_percent: u64) {
         let memory = MemoryUse { used_bytes: used_percent * 1_000_000, limit_bytes: 100_000_000 };
         let shards = self.shard.shards().clone();
-        let (census, _) = tokio::join!(biased; NodeCensus::take(&shards), async { self.turn() });
+        let (scan, _) = tokio::join!(biased; NodeScan::take(&shards), async { self.turn() });
         self.waiters =
-            census.renew_budget(&shards, memory, self.storage, self.outboxes_bytes_max, || self.spill_bytes);
+            scan.renew_budget(&shards, memory, self.storage, self.outboxes_bytes_max, || self.spill_bytes);
         self.turn();
     }
 
@@ -105,7 +105,7 @@ impl SmallNode {
         self.shard.handle().budget.renew(MemoryAllowance {
             credit_bytes: 0,
             measure_after_bytes: 1,
-            held_bytes_max: 0,
+            reserved_bytes_max: 0,
             overdraft_bytes_max: 1_500_000,
         });
     }
@@ -114,7 +114,7 @@ impl SmallNode {
         let mut connect = || {
             let (near, far) = tokio::io::duplex(64);
             self.peers.push(far);
-            let link = Rc::new(Link::new(Box::new(near)));
+            let link = Rc::new(ConnectionState::new(Box::new(near)));
             link.is_live.set(true);
             (self.shard.insert(Rc::clone(&link)).into(), link)
         };
@@ -162,7 +162,7 @@ async fn a_shared_payload_is_weighed_once_and_idle_connections_are_not_visited()
     node.turn();
     node.measure(80).await;
     assert!((200_000..600_000).contains(&node.shard.handle().buffered_bytes.get()));
-    assert_eq!(node.shard.holders.len(), 200);
+    assert_eq!(node.shard.buffered.len(), 200);
     node.pass_ticks(PACKET_TICKS_MAX);
     node.measure(80).await;
     assert!(clients.iter().all(|(_, link)| !link.is_closing()));
@@ -233,7 +233,7 @@ async fn unfinished_publishes_and_promises_count_against_the_credit() {
     assert_eq!(budget.credit(), 250_000);
     drop(promise);
     node.shard.get(publisher[0].0).unwrap().acknowledgements().unfinished_bytes = 750_000;
-    node.shard.list_holder(publisher[0].0.index);
+    node.shard.list_for_scan(publisher[0].0.index);
     node.measure(80).await;
     assert_eq!((budget.credit(), node.readable(&publisher[0])), (0, None));
 }
@@ -245,7 +245,7 @@ async fn stuck_publishes_stop_only_their_own_connection() {
         let mut node = SmallNode::new();
         let publisher = node.clients(1).remove(0);
         node.shard.get(publisher.0).unwrap().acknowledgements().unfinished_bytes = 750_000;
-        node.shard.list_holder(publisher.0.index);
+        node.shard.list_for_scan(publisher.0.index);
         node.measure(80).await;
         node.pass_ticks(BACKLOG_TICKS_MAX);
         node.shard.get(publisher.0).unwrap().acknowledgements().first_pending += u32::from(!is_stuck);
@@ -300,7 +300,7 @@ async fn the_backlogs_of_a_lagging_tenant_need_not_shrink_while_there_is_room() 
 #[test]
 fn holds_keep_a_minimum_on_a_node_that_its_catalog_has_filled() {
     let held_max =
-        |percent: u64| MemoryUse { used_bytes: percent * 1000, limit_bytes: 100_000 }.held_bytes_max();
+        |percent: u64| MemoryUse { used_bytes: percent * 1000, limit_bytes: 100_000 }.reserved_bytes_max();
     assert_eq!([50, 91, 96, 100].map(held_max), [10_000, 750, 500, 0]);
 }
 

@@ -1,5 +1,5 @@
-//! A shard's *arrears*: the messages that it has taken from its inbox and not delivered yet, in one queue per tenant.
-//! [`super::intake`] delivers them.
+//! A shard's *pending deliveries*: the messages that it has taken from its inbox and not delivered yet, in one queue
+//! per tenant. [`super::intake`] delivers them.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use crate::actors::forward::congestion::{Congestion, CongestionGuard};
 use crate::actors::shard::inbox::{CONGESTED_FRACTION, Control, Delivery, INBOX_BYTES_MAX, ShardBatch};
 use crate::actors::space::traffic::TenantKey;
 
-/// A tenant that has had to wait for memory is congested once its arrears cost this much.
+/// A tenant that has had to wait for memory is congested once its pending deliveries cost this much.
 const WAITING_COST_BYTES_MAX: usize = 4 << 20;
 /// How many of a tenant's latest subscriber lists a new one is compared with.
 const RECENT_LISTS_MAX: usize = 8;
 
-/// The arrears of all tenants.
-pub(in crate::actors::shard) struct Arrears {
-    tenants: HashMap<TenantKey, TenantArrears>,
+/// The pending deliveries of all tenants.
+pub(in crate::actors::shard) struct PendingDeliveries {
+    tenants: HashMap<TenantKey, TenantDeliveries>,
     /// The order in which the tenants are served.
     turns: VecDeque<TenantKey>,
     /// Above this many unpaid bytes, the largest tenants no longer wait for credit. At most [`INBOX_BYTES_MAX`].
@@ -25,8 +25,8 @@ pub(in crate::actors::shard) struct Arrears {
 
 /// One tenant's messages, in the order of their arrival.
 #[derive(Default)]
-pub(in crate::actors::shard) struct TenantArrears {
-    pub entries: VecDeque<ArrearsEntry>,
+pub(in crate::actors::shard) struct TenantDeliveries {
+    pub entries: VecDeque<PendingEntry>,
     /// The memory of the batches.
     pub bytes: usize,
     /// The part of it in batches that no publisher of this node has paid for.
@@ -45,20 +45,20 @@ pub(in crate::actors::shard) struct TenantArrears {
     congestion: Option<CongestionGuard>,
 }
 
-pub(in crate::actors::shard) enum ArrearsEntry {
+pub(in crate::actors::shard) enum PendingEntry {
     /// A batch with its memory.
     Batch(ShardBatch, usize),
     /// A control that must not overtake the batches before it.
     Control(Control),
 }
 
-impl Default for Arrears {
+impl Default for PendingDeliveries {
     fn default() -> Self {
         Self { tenants: HashMap::new(), turns: VecDeque::new(), bytes_max: INBOX_BYTES_MAX }
     }
 }
 
-impl Arrears {
+impl PendingDeliveries {
     #[inline]
     pub(in crate::actors::shard) fn is_empty(&self) -> bool {
         self.turns.is_empty()
@@ -83,10 +83,10 @@ impl Arrears {
 
     /// The credit of the deliveries that will be made without waiting for more.
     pub(in crate::actors::shard) fn paid_bytes(&self) -> usize {
-        let of_tenant = |arrears: &TenantArrears| -> usize {
-            let batches = arrears.entries.iter().filter_map(|entry| match entry {
-                ArrearsEntry::Batch(batch, _) => Some(batch),
-                ArrearsEntry::Control(_) => None,
+        let of_tenant = |pending: &TenantDeliveries| -> usize {
+            let batches = pending.entries.iter().filter_map(|entry| match entry {
+                PendingEntry::Batch(batch, _) => Some(batch),
+                PendingEntry::Control(_) => None,
             });
             batches.take_while(|batch| batch.is_paid).map(ShardBatch::cost_bytes).sum()
         };
@@ -97,41 +97,41 @@ impl Arrears {
         self.tenants.contains_key(&tenant)
     }
 
-    /// The tenant's arrears, if they may have a message for the connection.
+    /// The tenant's pending deliveries, if they may have a message for the connection.
     pub(in crate::actors::shard) fn owed_to(
         &mut self,
         tenant: TenantKey,
         target: LocalSlot,
-    ) -> Option<&mut TenantArrears> {
+    ) -> Option<&mut TenantDeliveries> {
         self.tenants.get_mut(&tenant).filter(|it| it.addressed.contains(&target.index))
     }
 
     /// Adds what is left of a batch.
     #[cold]
     pub(in crate::actors::shard) fn push(&mut self, batch: ShardBatch) {
-        let arrears = self.tenants.entry(batch.tenant).or_insert_with(|| {
+        let pending = self.tenants.entry(batch.tenant).or_insert_with(|| {
             self.turns.push_back(batch.tenant);
-            TenantArrears::default()
+            TenantDeliveries::default()
         });
-        arrears.push(batch);
+        pending.push(batch);
     }
 
     /// Ends a tenant's wait for credit.
     pub(in crate::actors::shard) fn grant(&mut self, tenant: TenantKey) {
-        if let Some(arrears) = self.tenants.get_mut(&tenant) {
-            arrears.granted_bytes = std::mem::take(&mut arrears.awaited_bytes);
+        if let Some(pending) = self.tenants.get_mut(&tenant) {
+            pending.granted_bytes = std::mem::take(&mut pending.awaited_bytes);
         }
     }
 
     /// Takes out the tenant whose turn it is. Return it with [`Self::end_turn`].
-    pub(in crate::actors::shard) fn begin_turn(&mut self) -> Option<(TenantKey, TenantArrears)> {
+    pub(in crate::actors::shard) fn begin_turn(&mut self) -> Option<(TenantKey, TenantDeliveries)> {
         self.tenants.remove_entry(&self.turns.pop_front()?)
     }
 
-    pub(in crate::actors::shard) fn end_turn(&mut self, tenant: TenantKey, arrears: TenantArrears) {
-        if !arrears.entries.is_empty() {
+    pub(in crate::actors::shard) fn end_turn(&mut self, tenant: TenantKey, pending: TenantDeliveries) {
+        if !pending.entries.is_empty() {
             self.turns.push_back(tenant);
-            self.tenants.insert(tenant, arrears);
+            self.tenants.insert(tenant, pending);
         }
     }
 
@@ -139,23 +139,23 @@ impl Arrears {
     /// publishers resume before its subscribers run dry.
     pub(in crate::actors::shard) fn update_congestion(&mut self, congestion: &Arc<Congestion>) {
         let bytes_max = self.bytes_max / CONGESTED_FRACTION / self.tenants.len().max(1);
-        for (tenant, arrears) in &mut self.tenants {
-            let divisor = if arrears.congestion.is_some() { 2 } else { 1 };
-            let is_costly = arrears.has_waited && arrears.cost_bytes > WAITING_COST_BYTES_MAX / divisor;
-            if is_costly || arrears.bytes > bytes_max / divisor {
-                arrears.congestion.get_or_insert_with(|| congestion.begin(*tenant));
+        for (tenant, pending) in &mut self.tenants {
+            let divisor = if pending.congestion.is_some() { 2 } else { 1 };
+            let is_costly = pending.has_waited && pending.cost_bytes > WAITING_COST_BYTES_MAX / divisor;
+            if is_costly || pending.bytes > bytes_max / divisor {
+                pending.congestion.get_or_insert_with(|| congestion.begin(*tenant));
             } else {
-                arrears.congestion = None;
+                pending.congestion = None;
             }
         }
     }
 }
 
-impl TenantArrears {
+impl TenantDeliveries {
     fn push(&mut self, mut batch: ShardBatch) {
         batch.arena.shrink_to_fit();
         batch.deliveries.shrink_to_fit();
-        let mut bytes = size_of::<ArrearsEntry>() + size_of_val(&*batch.deliveries) + batch.bytes();
+        let mut bytes = size_of::<PendingEntry>() + size_of_val(&*batch.deliveries) + batch.bytes();
         for delivery in &mut batch.deliveries[batch.delivered..] {
             match delivery {
                 Delivery::Plain { targets, .. }
@@ -169,7 +169,7 @@ impl TenantArrears {
         self.unpaid_bytes += if batch.is_paid { 0 } else { bytes };
         self.cost_bytes += batch.cost_bytes();
         self.congestion = batch.congestion.take().or(self.congestion.take());
-        self.entries.push_back(ArrearsEntry::Batch(batch, bytes));
+        self.entries.push_back(PendingEntry::Batch(batch, bytes));
     }
 
     /// Notes the subscribers of a message, and returns the memory that they add. Each topic has its own list, which

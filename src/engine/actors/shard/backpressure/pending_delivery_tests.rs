@@ -58,19 +58,19 @@ async fn with_free_memory_tenants_take_turns_and_nobody_pauses() {
     assert_eq!((other.has_received(&mut node), congested(&node)), (true, vec![]));
     assert!(node.sent_messages() < 5000);
     while node.turn() {}
-    assert!(node.sent_messages() == 20_001 && node.shard.arrears.is_empty());
+    assert!(node.sent_messages() == 20_001 && node.shard.pending_deliveries.is_empty());
 }
 
 /// A broadcast with a large fan-out paused the other publishers of its tenant for seconds, although memory was free.
 #[tokio::test]
-async fn with_free_memory_the_cost_of_the_arrears_pauses_nobody() {
+async fn with_free_memory_the_cost_of_the_pending_deliveries_pauses_nobody() {
     let mut node = SmallNode::new();
     let tenant = Tenant::new(&mut node, 1000);
     node.measure(10).await;
     node.exhaust_credit();
     node.shard.handle().push(tenant.batch(1100, 1000));
     node.turn();
-    assert_eq!((node.shard.arrears.has(tenant.key), congested(&node)), (true, vec![]));
+    assert_eq!((node.shard.pending_deliveries.has(tenant.key), congested(&node)), (true, vec![]));
 }
 
 /// Messages from other nodes were copied without credit, until their subscribers were disconnected.
@@ -84,7 +84,7 @@ async fn without_credit_a_broadcast_waits_and_congests_only_its_tenant() {
     node.shard.handle().push(other.batch(1, 1));
     while node.turn() {}
     assert_eq!((node.sent_messages(), congested(&node)), (1, vec![busy.key]));
-    assert!(node.shard.arrears.bytes() < 40_000, "the equal lists of subscribers are merged");
+    assert!(node.shard.pending_deliveries.bytes() < 40_000, "the equal lists of subscribers are merged");
     assert_eq!(node.shard.paid_bytes(), 0, "what waits for credit must not withhold it");
     for _ in 0..20 {
         node.measure(10).await;
@@ -111,12 +111,12 @@ async fn a_message_that_its_publisher_has_paid_for_does_not_wait_again() {
 
 /// An older node does not pause its publishers, and a full inbox would stop its link for all tenants.
 #[tokio::test]
-async fn full_arrears_are_delivered_without_credit() {
+async fn full_pending_deliveries_are_delivered_without_credit() {
     let mut node = SmallNode::new();
     let (flooding, modest) = (Tenant::new(&mut node, 20), Tenant::new(&mut node, 20));
     node.measure(80).await;
     node.exhaust_credit();
-    node.shard.arrears.bytes_max = 100_000;
+    node.shard.pending_deliveries.bytes_max = 100_000;
     node.shard.credit.turn_bytes_max = 500_000;
     node.shard.handle().push(modest.batch(1, 20));
     (0..20).for_each(|_| node.shard.handle().push(flooding.batch(10, 20)));
@@ -124,18 +124,18 @@ async fn full_arrears_are_delivered_without_credit() {
         while node.turn() {}
         node.renew_without_credit();
     }
-    assert!((50_000..100_000).contains(&node.shard.arrears.bytes()));
+    assert!((50_000..100_000).contains(&node.shard.pending_deliveries.bytes()));
     assert!(flooding.has_received(&mut node) && !modest.has_received(&mut node));
 }
 
-/// Full arrears were delivered faster than the node measured its memory, and could shed their subscribers.
+/// Full pending deliveries were delivered faster than the node measured its memory, and could shed their subscribers.
 #[tokio::test]
-async fn full_arrears_overdraw_the_credit_only_until_a_measurement_is_due() {
+async fn full_pending_deliveries_overdraw_the_credit_only_until_a_measurement_is_due() {
     let mut node = SmallNode::new();
     let tenant = Tenant::new(&mut node, 100);
     node.measure(80).await;
     node.exhaust_credit();
-    node.shard.arrears.bytes_max = 100_000;
+    node.shard.pending_deliveries.bytes_max = 100_000;
     node.shard.handle().push(tenant.batch(1000, 100));
     while node.turn() {}
     let sent = node.sent_messages();
@@ -147,12 +147,12 @@ async fn full_arrears_overdraw_the_credit_only_until_a_measurement_is_due() {
 
 /// The messages of publishers that were about to pause forced the last wills before them out.
 #[tokio::test]
-async fn paid_messages_do_not_fill_the_arrears() {
+async fn paid_messages_do_not_fill_the_pending_deliveries() {
     let mut node = SmallNode::new();
     let tenant = Tenant::new(&mut node, 100);
     node.measure(80).await;
     node.exhaust_credit();
-    node.shard.arrears.bytes_max = 100_000;
+    node.shard.pending_deliveries.bytes_max = 100_000;
     node.shard.handle().push(tenant.batch(10, 100));
     node.shard.handle().push(ShardBatch { is_paid: true, ..tenant.batch(200, 1) });
     while node.turn() {}
@@ -160,7 +160,7 @@ async fn paid_messages_do_not_fill_the_arrears() {
 }
 
 #[tokio::test]
-async fn only_a_connection_that_is_owed_messages_waits_for_the_arrears() {
+async fn only_a_connection_that_is_owed_messages_waits_for_the_pending_deliveries() {
     let mut node = SmallNode::new();
     let tenant = Tenant::new(&mut node, 101);
     node.measure(80).await;

@@ -7,20 +7,20 @@
 
 use super::waiters::CreditWaiter;
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::shard::link::{LargePacket, Link};
+use crate::actors::shard::link::{ConnectionState, LargePacket};
 use crate::actors::shard::state::ShardState;
 use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_UNFINISHED_BYTES, SMALL_WORK_BYTES};
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
 
 /// The bytes that are still to be read, if an established connection has buffered the beginning of a large packet.
-fn missing_bytes(link: &Link) -> Option<usize> {
+fn missing_bytes(link: &ConnectionState) -> Option<usize> {
     let tail = link.tail.try_borrow().ok().filter(|_| link.is_live.get())?;
     let total = packet_bytes_needed(&tail, FrameLimits { packet_bytes_max: usize::MAX }).ok()??;
     (total > LARGE_PACKET_BYTES.max(tail.len())).then(|| total - tail.len())
 }
 
 /// The bytes that an admitted connection is still going to read. Ends the admission of a client that does not send.
-pub(in crate::actors::shard) fn check_reserved_bytes(link: &Link, is_silent: bool) -> usize {
+pub(in crate::actors::shard) fn check_reserved_bytes(link: &ConnectionState, is_silent: bool) -> usize {
     let LargePacket::Admitted { since_tick, was_sending } = link.large_packet.get() else { return 0 };
     let Some(missing) = missing_bytes(link) else { return 0 };
     if was_sending && !is_silent {
@@ -35,7 +35,7 @@ pub(in crate::actors::shard) fn check_reserved_bytes(link: &Link, is_silent: boo
 const LARGE_RECORD_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Whether an established connection would have to decrypt a large TLS record to read its next packet.
-fn begins_large_record(link: &Link) -> bool {
+fn begins_large_record(link: &ConnectionState) -> bool {
     link.is_live.get()
         && link.tail.borrow().is_empty()
         && link.transport.borrow_mut().next_record_bytes().is_some_and(|bytes| bytes > SMALL_WORK_BYTES)
@@ -44,7 +44,7 @@ fn begins_large_record(link: &Link) -> bool {
 impl ShardState {
     /// How many bytes a connection may read now. On `None`, it is woken when it may read.
     #[inline]
-    pub fn readable_bytes(&mut self, target: LocalSlot, link: &Link) -> Option<usize> {
+    pub fn readable_bytes(&mut self, target: LocalSlot, link: &ConnectionState) -> Option<usize> {
         if link.large_packet.get() == LargePacket::Waiting {
             return None;
         }
@@ -52,7 +52,7 @@ impl ShardState {
     }
 
     #[cold]
-    fn readable_without_loan(&mut self, target: LocalSlot, link: &Link) -> Option<usize> {
+    fn readable_without_loan(&mut self, target: LocalSlot, link: &ConnectionState) -> Option<usize> {
         // While readers wait, nobody may begin a large packet with a large read, which would only be buffered.
         if !self.is_short_of_memory() && !self.credit.waiters.has_readers() {
             return Some(usize::MAX);
@@ -76,7 +76,13 @@ impl ShardState {
         is_admitted.then_some(missing)
     }
 
-    fn await_admission(&mut self, target: LocalSlot, link: &Link, waiter: CreditWaiter, bytes: usize) {
+    fn await_admission(
+        &mut self,
+        target: LocalSlot,
+        link: &ConnectionState,
+        waiter: CreditWaiter,
+        bytes: usize,
+    ) {
         link.large_packet.set(LargePacket::Waiting);
         self.enqueue_connection(target, waiter, bytes);
         self.handle().counters.reads_paused.add(1);
@@ -84,8 +90,8 @@ impl ShardState {
 
     /// Records that a read has left bytes in the connection's buffer.
     #[inline(never)]
-    pub fn note_unhandled(&mut self, target: LocalSlot, link: &Link) {
-        self.list_holder(target.index);
+    pub fn note_unhandled(&mut self, target: LocalSlot, link: &ConnectionState) {
+        self.list_for_scan(target.index);
         if link.large_packet.get() == LargePacket::None && missing_bytes(link).is_some() {
             link.large_packet.set(LargePacket::Arriving { since_tick: self.tick() });
         }

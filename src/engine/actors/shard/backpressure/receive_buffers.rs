@@ -4,7 +4,7 @@
 //! buffers shrink, including those of clients that have not begun to send. That slows every upload, so a shard
 //! first checks that the cause is unread data and not a broadcast.
 
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::actors::shard::outbox::Outbox;
 use crate::actors::shard::state::ShardState;
 use crate::budget::ReceiveLimit;
@@ -34,7 +34,7 @@ fn unread_bytes(outbox: &Outbox) -> u64 {
     transport.map_or(0, |mut transport| transport.unread_bytes())
 }
 
-fn resize(link: &Link, limit: Option<ReceiveLimit>) {
+fn resize(link: &ConnectionState, limit: Option<ReceiveLimit>) {
     if let Ok(mut transport) = link.transport.try_borrow_mut() {
         transport.limit_receive_buffer(limit.map(|limit| limit.buffer_bytes_max));
     }
@@ -88,13 +88,13 @@ impl ShardState {
     }
 
     /// The unread data of the node, if all shards are like this one. A sample of all sockets finds many small
-    /// senders, and a sample of the holders finds a few large ones.
+    /// senders, and a sample of the buffered connections finds a few large ones.
     fn estimate_unread_bytes(&self) -> u64 {
         let offset = usize::from(rand::random::<u16>());
         let of_all = estimate_total(self.outboxes.len(), offset, |index| unread_bytes(&self.outboxes[index]));
-        let of_holders = estimate_total(self.holders.len(), offset, |index| {
-            unread_bytes(&self.outboxes[self.holders[index].target.index as usize])
+        let of_buffered = estimate_total(self.buffered.len(), offset, |index| {
+            unread_bytes(&self.outboxes[self.buffered[index].target.index as usize])
         });
-        of_all.max(of_holders) * self.shards.len() as u64
+        of_all.max(of_buffered) * self.shards.len() as u64
     }
 }

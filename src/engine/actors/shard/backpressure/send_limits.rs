@@ -90,8 +90,8 @@ impl ShardState {
     /// socket would hold is allowed unless memory is scarce.
     pub(in crate::actors::shard) fn cap_backlogs(&mut self, are_outboxes_full: bool, is_scarce: bool) {
         let configured_bytes = self.plain_limit();
-        for index in 0..self.holders.len() {
-            let Some(outbox) = self.get(self.holders[index].target) else { continue };
+        for index in 0..self.buffered.len() {
+            let Some(outbox) = self.get(self.buffered[index].target) else { continue };
             let is_capped = are_outboxes_full && outbox.bytes() as u64 > SMALL_BACKLOG_BYTES;
             let socket_bytes = if is_capped && !is_scarce { outbox.socket_bytes() as u32 } else { 0 };
             let cap_bytes = NonZeroU32::new(socket_bytes.max(SMALL_BACKLOG_BYTES as u32));

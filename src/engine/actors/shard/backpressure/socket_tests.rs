@@ -13,7 +13,7 @@ use super::memory_tests::{SmallNode, TestClient};
 use super::receive_buffers::CALM_TICKS;
 use super::send_limits::SPILL_TICKS;
 use crate::actors::shard::buffer::Transport;
-use crate::actors::shard::link::Link;
+use crate::actors::shard::link::ConnectionState;
 use crate::budget::ReceiveLimit;
 use crate::domain::memory::MemoryUse;
 
@@ -70,7 +70,7 @@ impl Transport for BlockedTransport {
 fn connect(node: &mut SmallNode, count: usize) -> (Vec<TestClient>, Vec<Rc<KernelSocket>>) {
     let mut connect_one = || {
         let socket = Rc::new(KernelSocket::default());
-        let link = Rc::new(Link::new(Box::new(BlockedTransport(Rc::clone(&socket)))));
+        let link = Rc::new(ConnectionState::new(Box::new(BlockedTransport(Rc::clone(&socket)))));
         link.is_live.set(true);
         ((node.shard.insert(Rc::clone(&link)).into(), link), socket)
     };
@@ -118,7 +118,7 @@ async fn a_few_large_senders_shrink_the_buffers_but_the_publisher_of_a_broadcast
         let (clients, sockets) = connect(&mut node, 500);
         for ((target, _), socket) in clients.iter().zip(&sockets).take(senders) {
             socket.unread_bytes.set(6_000_000);
-            node.shard.list_holder(target.index);
+            node.shard.list_for_scan(target.index);
         }
         (0..100).for_each(|_| report_buffers(&mut node, 20_000_000, 500));
         assert_eq!(count_limited(&sockets, 20_000), limited);

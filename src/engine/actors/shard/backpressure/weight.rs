@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Only this many messages of a buffer are weighed, so that a census does not visit every message of the node.
+/// Only this many messages of a buffer are weighed, so that a buffer scan does not visit every message of the node.
 const SAMPLED_MAX: usize = 8;
 
 /// One reference's part of shared bytes.

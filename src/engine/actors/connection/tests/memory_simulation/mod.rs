@@ -1,7 +1,7 @@
 //! Runs real connections against the memory budget, with simulated time and sockets.
 //!
-//! The usage comes from a counting allocator, because the weights of the census are under test. A seed draws the base,
-//! which stands for the catalog, and the [`load`] of one or two busy tenants. A quiet tenant sends a message each
+//! The usage comes from a counting allocator, because the weights of the buffer scan are under test. A seed draws the
+//! base, which stands for the catalog, and the [`load`] of one or two busy tenants. A quiet tenant sends a message each
 //! second. Every run checks that:
 //!
 //! 1. The peak stays below the limit.

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use super::super::*;
 use super::client::{Client, Series, Socket, uncounted};
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::memory_control::{NodeCensus, StorageWork};
+use crate::actors::memory_control::{NodeScan, StorageWork};
 use crate::domain::memory::MemoryUse;
 use crate::domain::principal::SpaceId;
 use crate::mqtt::properties::Properties;
@@ -78,7 +78,8 @@ impl SimulatedNode {
         Tenant { space: SpaceId::Broker(id), certificate }
     }
 
-    /// Connects a client for each filter, and subscribes to it. This waits for the store, so it precedes [`Self::start`].
+    /// Connects a client for each filter, and subscribes to it. This waits for the store, so it precedes
+    /// [`Self::start`].
     pub fn connect(&self, tenant: &Tenant, filters: Vec<String>) -> Vec<SharedClient> {
         let open = |filter: String| {
             let (mut client, mut packet) = (Client::default(), connect(None));
@@ -130,13 +131,13 @@ impl SimulatedNode {
 
     /// One round of the node's memory monitor.
     fn measure(&mut self) {
-        let mut census = None;
-        self.run(async |world| census = Some(NodeCensus::take(&world.environment.shards).await));
+        let mut scan = None;
+        self.run(async |world| scan = Some(NodeScan::take(&world.environment.shards).await));
         let memory = self.memory();
         self.run(async |world| {
             let Environment { shards, read_ahead, dispatcher, .. } = &*world.environment;
             read_ahead.fit_into(memory);
-            census.unwrap().renew_budget(shards, memory, StorageWork::default(), u64::MAX, || 0);
+            scan.unwrap().renew_budget(shards, memory, StorageWork::default(), u64::MAX, || 0);
             dispatcher.fit_routes_into(memory);
         });
         self.renewed_step = self.steps;
@@ -190,9 +191,9 @@ impl SimulatedNode {
     pub fn is_drained(&mut self, tenants: &[Tenant]) -> bool {
         let mut waiters = 0;
         self.run(async |world| {
-            let (reply, census) = tokio::sync::oneshot::channel();
-            world.environment.shards[0].control(shard::Control::Census(reply));
-            waiters = census.await.unwrap().waiters.len();
+            let (reply, scan) = tokio::sync::oneshot::channel();
+            world.environment.shards[0].control(shard::Control::ScanBuffers(reply));
+            waiters = scan.await.unwrap().waiters.len();
         });
         let Environment { spaces, read_ahead, .. } = &*self.world.environment;
         let has_undelivered =
