@@ -1,4 +1,6 @@
-//! The node's one memory budget. See "Memory budget" in `src/engine/DESIGN.md`.
+//! The node's one memory budget.
+//!
+//! See `src/engine/actors/shard/backpressure/DESIGN.md`.
 //!
 //! Only measured memory decides how much work may start. Each measurement renews the *credit*, which work spends by
 //! estimates and never gets back, so errors do not accumulate. Work that needs much memory for a short time takes a

@@ -114,6 +114,7 @@ fn the_guides_to_the_code_name_files_by_their_full_paths() {
         "CONTRIBUTING.md",
         "src/api/DESIGN.md",
         "src/engine/DESIGN.md",
+        "src/engine/actors/shard/backpressure/DESIGN.md",
         "src/outputs/DESIGN.md",
         "tests/README.md",
     ];

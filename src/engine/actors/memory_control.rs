@@ -1,5 +1,6 @@
-//! Turns a measurement of the node's memory and a buffer scan of all shards into a new budget. See "Memory budget" in
-//! `src/engine/DESIGN.md`.
+//! Turns a measurement of the node's memory and a buffer scan of all shards into a new budget.
+//!
+//! See `src/engine/actors/shard/backpressure/DESIGN.md`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The packets that the node has read from paused publishers, and their limit. See "Reading ahead" in
-//! `src/engine/DESIGN.md`.
+//! The packets that the node has read from paused publishers, and their limit.
+//!
+//! See `src/engine/actors/shard/backpressure/DESIGN.md`.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -133,11 +133,7 @@ impl LiveSession {
         };
         let cost = fan_out_bytes(&route, packet);
         let mut is_stored = route.may_be_logged(packet.retain);
-        let may_lack_credit = cost > SMALL_WORK_BYTES || !shard.has_borrowed_credit();
-        if may_lack_credit && !self.has_credit_for(shard, slot, packet, cost) {
-            return Flow::Later(PauseReason::Memory);
-        }
-        if shard.is_tenant_congested(route.tenant) && !self.passes_congestion(shard, slot, &route, packet) {
+        if !self.has_memory_for(shard, slot, &route, packet, cost) {
             return Flow::Later(PauseReason::Memory);
         }
         if is_stored && let Some(flow) = self.refuse_for_full_output(environment, shard, slot, &route, packet)
@@ -200,6 +196,23 @@ impl LiveSession {
         let answer = PublishAnswer::new(packet.qos, packet_identifier, reason_for(packet.qos, &route));
         shard.answer_publish(slot, answer, missing, settings.storing_messages_max);
         Flow::Continue
+    }
+
+    /// Whether the node has credit for a message, and the nodes of its subscribers have room. If not, the connection is
+    /// resumed when they do.
+    #[inline(always)]
+    fn has_memory_for(
+        &self,
+        shard: &mut ShardState,
+        slot: OutboxSlot,
+        route: &Route,
+        packet: &PublishRef<'_>,
+        cost: usize,
+    ) -> bool {
+        let may_lack_credit = cost > SMALL_WORK_BYTES || !shard.has_borrowed_credit();
+        (!may_lack_credit || self.has_credit_for(shard, slot, packet, cost))
+            && (!shard.is_tenant_congested(route.tenant)
+                || self.passes_congestion(shard, slot, route, packet))
     }
 
     /// Deletions never wait, and a closing connection cannot.

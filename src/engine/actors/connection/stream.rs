@@ -15,6 +15,7 @@ use tokio::io::ReadBuf;
 use crate::actors::address::slot::OutboxSlot;
 use crate::actors::close::CloseReason;
 use crate::actors::shard;
+use crate::actors::shard::backpressure::reading::ReadStop;
 use crate::actors::shard::link::{BacklogState, ConnectionState};
 
 /// Size of the read buffer of a thread, in bytes.
@@ -116,13 +117,18 @@ impl ReadStream {
         if !link.is_reading_ahead() {
             return if link.should_read_ahead() { Poll::Ready(ReadEvent::Paused) } else { Poll::Pending };
         }
-        if !link.is_paused() {
-            let is_stopped = link.read_again_at.get().is_some() || shard.borrow().is_inbox_full();
-            if is_stopped && !link.take_resumed() {
+        let stop = shard.borrow().read_stop(link);
+        match stop {
+            Some(ReadStop::Paused) => {}
+            Some(ReadStop::Fenced | ReadStop::Draining) => return Poll::Pending,
+            Some(ReadStop::UnfinishedPublishes | ReadStop::InboxFull) if !link.take_resumed() => {
                 return Poll::Pending;
             }
-            shard.borrow_mut().restart_keep_alive(self.slot);
-            return Poll::Ready(ReadEvent::Buffered);
+            // The buffered packets need no read.
+            _ => {
+                shard.borrow_mut().restart_keep_alive(self.slot);
+                return Poll::Ready(ReadEvent::Buffered);
+            }
         }
         let is_short_of_memory = shard.borrow().is_short_of_memory();
         let Some(room @ 1..) = link.with_ahead(|ahead| ahead.room(is_short_of_memory)) else {

@@ -1,4 +1,6 @@
-//! Backpressure between nodes, per tenant. See "Inboxes" in `src/engine/DESIGN.md`.
+//! Backpressure between nodes, per tenant.
+//!
+//! See `src/engine/actors/shard/backpressure/DESIGN.md`.
 //!
 //! A tenant is *congested* on a node while too many of its messages wait there for delivery. The node tells its peers,
 //! and all of them pause the publishers whose messages would add to that backlog. The links themselves keep running.

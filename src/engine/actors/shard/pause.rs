@@ -3,8 +3,7 @@
 /// What a paused connection waits for. A paused connection handles nothing, which keeps its packets in order.
 ///
 /// Each reason has one event that ends the pause. The event names its reason, so a late event cannot end a pause for
-/// something else. The lease, a large packet without credit and the limit of pending acknowledgements stop reading
-/// without a pause.
+/// something else. [`super::backpressure::reading::ReadStop`] has the other reasons for not reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PauseReason {
     /// The CONNECT is being decided. Ends with CONNACK.

@@ -1,4 +1,6 @@
-//! Delivers the messages of the inbox. See "Inboxes" in `src/engine/DESIGN.md`.
+//! Delivers the messages of the inbox.
+//!
+//! See `src/engine/actors/shard/backpressure/DESIGN.md`.
 //!
 //! A turn delivers only so much, and a message that no publisher of this node has paid for needs credit. What is left
 //! becomes its tenant's [pending deliveries](super::pending_deliveries). Nothing ever finishes the pending deliveries

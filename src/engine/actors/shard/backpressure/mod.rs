@@ -13,7 +13,7 @@ pub mod deferred_lists;
 pub(super) mod intake;
 pub(super) mod paused_tenants;
 pub(super) mod pending_deliveries;
-pub(super) mod reading;
+pub mod reading;
 pub(super) mod receive_buffers;
 pub(super) mod send_limits;
 pub mod waiters;

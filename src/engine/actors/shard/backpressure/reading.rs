@@ -7,10 +7,29 @@
 
 use super::waiters::CreditWaiter;
 use crate::actors::address::slot::LocalSlot;
-use crate::actors::shard::link::{ConnectionState, LargePacket};
+use crate::actors::shard::link::{ConnectionState, LargePacket, ReadTurn};
 use crate::actors::shard::state::ShardState;
 use crate::domain::memory::{LARGE_PACKET_BYTES, SMALL_UNFINISHED_BYTES, SMALL_WORK_BYTES};
 use crate::mqtt::frame::{FrameLimits, packet_bytes_needed};
+
+/// Why the node does not read a connection's next packet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadStop {
+    /// The node has no lease.
+    Fenced,
+    /// The connection closes after its pending PUBACKs.
+    Draining,
+    /// A packet waits for its [`PauseReason`](crate::actors::shard::pause::PauseReason). Some pauses read ahead.
+    Paused,
+    /// Too many of the client's publishes wait for the disk or for other nodes.
+    UnfinishedPublishes,
+    /// The inbox of another shard is full.
+    InboxFull,
+    /// A new or lost connection waits for its turn.
+    Paced,
+    /// A large packet waits for credit.
+    LargePacket,
+}
 
 /// The bytes that are still to be read, if an established connection has buffered the beginning of a large packet.
 fn missing_bytes(link: &ConnectionState) -> Option<usize> {
@@ -42,6 +61,20 @@ fn begins_large_record(link: &ConnectionState) -> bool {
 }
 
 impl ShardState {
+    /// The first reason for which a connection is not read. The path of an ordinary read checks the same in place.
+    pub fn read_stop(&self, link: &ConnectionState) -> Option<ReadStop> {
+        let reasons = [
+            (link.is_live.get() && self.is_fenced(), ReadStop::Fenced),
+            (link.is_draining.get(), ReadStop::Draining),
+            (link.is_paused(), ReadStop::Paused),
+            (link.read_again_at.get().is_some(), ReadStop::UnfinishedPublishes),
+            (self.is_inbox_full(), ReadStop::InboxFull),
+            (link.read_turn.get() == ReadTurn::Awaited, ReadStop::Paced),
+            (link.large_packet.get() == LargePacket::Waiting, ReadStop::LargePacket),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
     /// How many bytes a connection may read now. On `None`, it is woken when it may read.
     #[inline]
     pub fn readable_bytes(&mut self, target: LocalSlot, link: &ConnectionState) -> Option<usize> {
