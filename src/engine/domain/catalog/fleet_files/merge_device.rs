@@ -72,7 +72,7 @@ impl<'a> PartMerge<'a> {
             known.filter(|it| it.folder == *subject.folder && put.at <= it.at.plus_seconds(PRUNED_KEPT_S));
         let found = known.and_then(|it| Some((&**it, it.device.as_ref()?)));
         let Some((known, earlier)) = found.filter(|(_, it)| it.device.registry_id == registry.id) else {
-            return match catalog.pruned_with_password(&subject, &options.generated) {
+            return match catalog.pruned_with_password(&subject, &options.generated, put.at) {
                 Some(at) => {
                     let reason =
                         format!("it was pruned at {}, and its generated password is lost", time_text(at));

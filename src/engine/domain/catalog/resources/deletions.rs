@@ -135,6 +135,7 @@ impl Catalog {
         &self,
         subject: &PutSubject<'_>,
         ids: &[String],
+        now: Timestamp,
     ) -> Option<Timestamp> {
         let registry = subject.registry.filter(|_| !ids.is_empty())?;
         let removals = self.removals_of(subject);
@@ -143,7 +144,10 @@ impl Catalog {
         let is_same_registry = removal.registry.as_ref().is_some_and(|(id, _)| *id == registry.id)
             && self.last_deleted_at(registry.id.as_str()) < Some(operation.created_at);
         let had_one = removal.passwords.iter().any(|it| ids.iter().any(|id| id == it.id.as_str()));
-        (removal.is_pruned_device && is_same_registry && had_one).then_some(operation.created_at)
+        // An expired operation can leave the history at any moment, so it must not decide.
+        let is_current = now <= operation.created_at.plus_seconds(self.limits.operation_retention_s);
+        (removal.is_pruned_device && is_same_registry && had_one && is_current)
+            .then_some(operation.created_at)
     }
 
     /// The caller who removed something of a put's entity at this time, while the history has the operation.
