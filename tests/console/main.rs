@@ -88,6 +88,11 @@ fn the_console_tells_the_truth_and_does_each_thing_once() {
 }
 
 #[test]
+fn support_staff_and_audit_readers_get_only_their_part() {
+    run_standalone("support.py", "scenes");
+}
+
+#[test]
 fn axe_finds_nothing_in_dialogs_and_errors() {
     run_standalone("truth.py", "accessibility");
 }

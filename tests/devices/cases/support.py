@@ -82,7 +82,10 @@ def only_the_allowed_commands(stage):
 
 def the_setting_and_the_roles_are_stored(stage):
     fleet = Fleet(stage)
-    same(fleet.change(support_commands=ALLOWED)["changes"][0]["details"], ['support_commands: [] -> ["defrost", "diag/#"]'])
+    fleet.registry["support_commands"] = ALLOWED
+    assert '[] -> ["defrost", "diag/#"]' in fleet.node.run("apply", "-f", fleet.fleet(), "--dry-run", code=3)
+    file = fleet.fleet()
+    fleet.node.run("apply", "-f", file)
     same(fleet.node.json("registry", "get", "plant")["support_commands"], ALLOWED)
     exported = stage.file("exported.yaml", fleet.node.attempt("export").stdout)
     assert "diag/#" in exported.read_text()
@@ -100,7 +103,8 @@ def the_setting_and_the_roles_are_stored(stage):
         same(fleet.api.get(SETTINGS)["supportCommands"]["filters"], ALLOWED)
         same([Api(fleet.node, it).get("caller")["token"]["role"] for it in tokens.values()], list(tokens))
     del fleet.registry["support_commands"]
-    fleet.change("--prune")
+    file.write_text(fleet.fleet().read_text())
+    fleet.node.run("apply", "-f", file, "--prune")
     same(fleet.api.get(SETTINGS)["supportCommands"]["filters"], [])
 
 
@@ -182,7 +186,7 @@ def finished_calls_have_an_outcome(stage):
     fleet.until_command(fleet.send(b"stored"), done=True)
 
     same([it["outcome"] for it in fleet.commands()], ["", "unknown", "unknown", "answered", "answered", "not-sent"])
-    listed = [line.split()[1] for line in fleet.node.run("command", "list", "pump-1").splitlines()[1:]]
+    listed = re.findall(r"[0-9a-f]{16}\W+([a-z-]+)", fleet.node.run("command", "list", "pump-1"))
     same(listed, ["delivered", "unknown", "unknown", "failed", "succeeded", "not-sent"])
     same(calls_by_outcome(fleet.node), {"answered": 2, "not-sent": 1, "unknown": 2})
     until(lambda: len(backend.received) == 6, backend.heard)
@@ -214,7 +218,7 @@ def replies_and_keys_across_an_election(stage):
 
     for login in ("alice", "grafana"):
         app(login, "queued", others[0]).subscribe(*filters).leave()
-    live = homes.connect("alice", others[1]).subscribe(*filters, f"$share/apps/{EVENTS}/#")
+    live = homes.connect("alice", others[1]).subscribe(*filters)
     converse(first, "before")
     live.message(b"before")
     first.process.send_signal(signal.SIGKILL)
