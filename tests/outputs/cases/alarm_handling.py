@@ -10,12 +10,11 @@ from plant import DEVICES, OUTPUTS, REGISTRY
 from receiver import Receiver
 from stage import HOST, same, until
 
-from cases.alarms import ACKNOWLEDGED, OFF, ON, PENDING, RAISED, RULES, Site, rule, seconds
+from cases.alarms import ACKNOWLEDGED, NO_COUNTS, OFF, ON, PENDING, RAISED, RULES, Site, rule, seconds
 from cases.gateway_recipes import blocks_of
 from cases.upgrade import HOLD_FORMAT
 
 MUTED = "muted"
-NO_COUNTS = {"critical": 0, "warning": 0, "info": 0, "muted": 0}
 
 
 def manual(heading, position=0):

@@ -18,7 +18,7 @@ from plant import DEVICES, OUTPUTS, REGISTRY
 from stage import HOST, PATIENCE_S, same, until
 
 from cases.alarm_handling import post
-from cases.alarms import ACKNOWLEDGED, OFF, ON, RAISED, Site, rule
+from cases.alarms import ACKNOWLEDGED, NO_COUNTS, OFF, ON, RAISED, Site, rule
 
 UNAVAILABLE, UNAUTHENTICATED = 14, 16
 RULE_NAMES = ("probe", "door")
@@ -155,7 +155,7 @@ def permissions(site):
     grants = {"viewer": "default=viewer", "reader": "default=reader", "stranger": "elsewhere=admin"}
     tokens = {name: node.json("token", "create", name, "--grant", grant)["secret"] for name, grant in grants.items()}
     viewer, reader, stranger = (Watch(site.stage, it).connect(node) for it in tokens.values())
-    same(stranger.until_synced()["counts"], {"critical": 0, "warning": 0, "info": 0, "muted": 0})
+    same(stranger.until_synced()["counts"], NO_COUNTS)
     site.evaluate("d1", "door", ON | {"n": 7})
     alarm = site.alarms("door")["d1"]
     until(lambda: alarm["id"] in viewer.alarms and alarm["id"] in reader.alarms, "both get the alarm")

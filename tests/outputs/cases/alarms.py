@@ -13,6 +13,8 @@ from stage import same, until
 RULES = f"/rookery/v1/registries/{REGISTRY}/alarms"
 RAISED, PENDING, ACKNOWLEDGED = "raised", "pending", "acknowledged"
 ON, OFF = {"on": True}, {"on": False}
+NO_COUNTS = {"critical": 0, "warning": 0, "info": 0, "muted": 0}
+EMPTY_PAGE = {"alarms": [], "nextPageToken": "", "active": 0, "counts": NO_COUNTS, "problems": []}
 
 
 def rule(subtopic, alarm=None, **keys):
@@ -135,8 +137,8 @@ def fields_and_errors(site):
     site.set_rules(note=rule("note", fields={"note": "json.note"}), typo=rule("typo", {"raise": "json.no"}))
     site.evaluate("d1", "note", ON | {"note": "x" * 1100})
     site.evaluate("d2", "note", ON | {"note": serial})
-    same([it["fields"] for it in site.alarms("note").values()], [{}, {"note": serial}])
-    same([it["fields"] for it in node.json("alarm", "list", "--name", "note")], [{}, {"note": serial}])
+    same([it["fields"] for it in site.alarms("note").values()], [{"note": serial}, {}])
+    same([it["fields"] for it in node.json("alarm", "list", "--name", "note")], [{"note": serial}, {}])
     node.run("status")
 
     site.evaluate("d1", "typo", *[ON] * 10)
@@ -219,17 +221,18 @@ def people(site):
 
     shown = [site.page(it, name="leak")["alarms"][0].get("fields") for it in (viewer, reader)]
     same(shown, [None, {"litres": 7}])
-    same(site.page(stranger), {"alarms": [], "nextPageToken": "", "active": 0})
+    same(site.page(stranger), EMPTY_PAGE)
     same(node.rest("GET", "/rookery/v1/alarms?deviceId=d1", token=stranger)[0], 404)
     for parameter, code in ("deviceId", 404), ("registryId", 404), ("pageToken", 400):
         same(node.rest("GET", f"/rookery/v1/alarms?{parameter}=x")[0], code)
     for verb in "acknowledge", "clear":
         same([site.change(verb, "leak", "d1", token=it) for it in (viewer, reader, stranger)], [403, 403, 404])
         same([site.change(verb, "leak", *devices) for devices in ([], ["d1"] * 251)], [400, 400])
-        same((site.change(verb, "lake", "d1"), site.change(verb, "door", "d1")), (404, 0))
+        same((site.change(verb, "lake", "d1"), site.change(verb, "door", "d2")), (404, 0))
+    same(site.change("acknowledge", "door", "d1"), 0)
     first = site.page(name="leak", pageSize=3)
     last = site.page(name="leak", pageSize=3, pageToken=first["nextPageToken"])
-    same([it["deviceId"] for it in first["alarms"] + last["alarms"]], list(DEVICES))
+    same([it["deviceId"] for it in first["alarms"] + last["alarms"]], list(DEVICES)[::-1])
     same((first["active"], last["nextPageToken"], site.page(deviceId="d4")["active"]), (4, "", 1))
 
     same(node.json("alarm", "ack", "leak", "pump-1", token=operator), {"changed": 1})
@@ -252,8 +255,9 @@ def people(site):
     same(node.json("alarm", "clear", "leak", "--all", token=operator), {"changed": 3})
     events = site.events("leak", "d1", RAISED, ACKNOWLEDGED, "manual", RAISED, "manual")
     assert "night-shift" not in json.dumps(events) and len({it["raised_time"] for it in events[:3]}) == 1, events
-    [record] = node.json("audit", "--resource", "pump-1", "--subject", "night-shift")
-    same((record["event_type"], record["resource_name"]), ("rookery.audit.AlarmService.Acknowledge", "pump-1/leak"))
+    records = node.json("audit", "--resource", "pump-1", "--subject", "night-shift", "--reads=false")
+    expected = [(f"rookery.audit.AlarmService.{it}", "pump-1", "alarm=leak") for it in ("Acknowledge", "Clear", "Clear")]
+    same(sorted((it["event_type"], it["resource_name"], it["detail"]) for it in records), expected)
 
     exported = site.stage.file("export.yaml", node.run("export"))
     assert 'clear: "false"' in exported.read_text(), exported.read_text()
@@ -297,7 +301,8 @@ def deletions(site):
     node.run("device", "disable", "pump-2")
     site.events("note", "d2", RAISED, "device-disabled")
     # This rule has a dead letter.
-    node.run("output", "delete", "hot")
+    assert "--discard" in node.run("output", "delete", "hot", code=1)
+    node.run("output", "delete", "hot", "--discard")
     same([it["severity"] for it in site.events("hot", "d4", RAISED, "rule-deleted")], ["critical"] * 2)
     node.run("device", "delete", "pump-4")
     site.events("offline", "d4", RAISED, "device-deleted")
@@ -307,4 +312,4 @@ def deletions(site):
     assert "plant/door" in advice, advice
     node.run(*prune, advice)
     site.events("door", "d1", RAISED, "rule-deleted")
-    same(site.page(includePending="true"), {"alarms": [], "nextPageToken": "", "active": 0})
+    same(site.page(includePending="true"), EMPTY_PAGE)

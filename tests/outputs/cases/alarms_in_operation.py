@@ -95,7 +95,7 @@ def limits(stage):
 
     before = stored_bytes()
     site.evaluate("d1", "hot", ON | {"note": "x" * 500})
-    same(stored_bytes() - before, 300 + len('{"note":""}') + 500)
+    same(stored_bytes() - before, 450 + len('{"note":""}') + 500)
     node.run("quota", "set", "default", "--stored-bytes", "1")
     site.evaluate("d2", "hot", ON | {"note": "x" * 500})
     same(site.events("hot", "d2", RAISED)[0]["fields"], {})
@@ -112,19 +112,17 @@ def limits(stage):
 
 
 def children_and_stored_states(stage):
-    """A new rule does not evaluate the stored state, and the events of alarms raise no alarm."""
+    """A new rule reviews the stored state, and the events of alarms raise no alarm."""
     site = GatewaySite(stage)
     site.apply(out=child())
     site.client().publish(ON, topic="up/lamp")
     site.until_status(waiting=0, sent=1)
+    backend = site.connect(REGISTRY).subscribe("$lifecycle/+/alarm")
     site.apply(
         out=child(),
         lit=rule("", topics=["$devices/+/state"]),
         echo=rule("", {"raise": "json.type == 'alarm'"}, topics=["$lifecycle/#"]),
     )
-    same(site.node.json("alarm", "list"), [])
-    backend = site.connect(REGISTRY).subscribe("$lifecycle/+/alarm")
-    site.client().publish(ON, topic="up/lamp")
     until(backend.heard, "the child's alarm")
     site.client("d2")
     until(lambda: site.status("echo").get("skipped"), "the next lifecycle event is processed")
