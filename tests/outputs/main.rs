@@ -127,6 +127,7 @@ cases!(children in children { who_may_report, bad_records_and_backlogs, backlogs
 cases!(merging in merging { partial_reports, ignored_names, renamed_child });
 cases!(republish in republish { topics_and_loops, configs, unroutable_records, deleted_devices });
 cases!(alarms in alarms { contract });
+cases!(alarm_readings in alarm_readings { contract });
 cases!(alarm_handling in alarm_handling { contract, recipes });
 cases!(alarm_watch in alarm_watch { equals_the_list });
 cases!(alertmanager in alertmanager { requests });

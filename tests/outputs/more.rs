@@ -53,6 +53,11 @@ cases!(alarms in alarms_in_operation {
     limits,
     children_and_stored_states,
 });
+cases!(alarm_readings in alarm_readings {
+    backlog_outlasts_a_crash,
+    rules_of_the_previous_release,
+    storm_on_a_small_node,
+});
 cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian, hundreds_of_alarms });
 cases!(alarm_handling in alarm_handling { while_the_old_format_is_held });
 cases!(alarm_watch in alarm_watch { while_nodes_fail });
