@@ -112,7 +112,7 @@ mod tests {
         (0..20).for_each(|_| values.measure(|| Budget::default().allocate(5000).unwrap()));
         assert_eq!([10, 1000, 1 << 30].map(|it| values.expected(it)), [5000, 32_000, BYTES_MAX]);
         let (threads, shared) = (RenderThreads::new(&budget), Arc::clone(&budget));
-        assert_eq!(threads.run(false, 5000, move || shared.held_bytes()).await, Some(5000));
+        assert_eq!(threads.run(false, 5000, move || shared.reserved_bytes()).await, Some(5000));
         assert_eq!(budget.reserved_bytes(), 0);
     }
 }
