@@ -81,6 +81,16 @@ def raise_alarm(team):
         soon(lambda hot=celsius > 80: is_raised() == hot, f"the alarm follows {celsius} degrees")
 
 
+def read_recent_messages(team):
+    """No output takes this topic. A full one would drop the message, and `status` would report that for an hour."""
+    text = team.unique()
+    with team.device("meter") as meter:
+        meter.start_publish("$me/registry/events", text, 1, qos=0)
+        meter.drop()
+    found = team.request("GET", f"devices/{team.id('meter')}/messages")
+    assert encoded(text.encode()) in [it["payload"] for it in found["messages"]], found
+
+
 def revoke_credential(team):
     passwords, password = f"{YANDEX}/devices/{team.id('victim')}/passwords", f"Aa1-{secrets.token_hex(8)}"
     added = team.request("POST", passwords, {"password": password})["response"]["id"]
@@ -114,6 +124,7 @@ JOBS = (
     call,
     patch_twin,
     raise_alarm,
+    read_recent_messages,
     revoke_credential,
     back_up,
     run_status,
