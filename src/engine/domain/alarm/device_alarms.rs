@@ -65,13 +65,15 @@ impl AlarmSeries {
             return true;
         }
         let AlarmSource::Review { stored_at } = seen.source else { return false };
-        let arrival = self.alarm.as_ref().and_then(|alarm| alarm.arrival.or(alarm.start_time()));
+        let is_newer = taken_at.zip(newest).is_some_and(|(own, newest)| own > newest);
+        let arrival =
+            self.alarm.as_ref().filter(|_| !is_newer).and_then(|alarm| alarm.arrival.or(alarm.start_time()));
         undoes_clear
             || stored_at.zip(arrival).is_some_and(|(at, arrival)| at.plus_seconds(COPY_DELAY_S) < arrival)
     }
 
     pub(super) fn note_reading(&mut self, seen: &AlarmObservation, taken_at: Option<Timestamp>) {
-        if taken_at.is_some() || seen.source == AlarmSource::Queue || seen.verdict == AlarmVerdict::Exclude {
+        if taken_at.is_some() || seen.source == AlarmSource::Queue {
             self.newest = taken_at;
         }
         self.is_cleared_by_hand = false;
@@ -144,7 +146,7 @@ impl DeviceAlarms {
             steps.extend(rule.advance(&mut series, seen, context));
             if is_own && is_reading {
                 series.key_scheme = rule.key_scheme;
-            } else if !is_own && series.alarm.is_none() {
+            } else if !is_own && is_outdated && series.alarm.is_none() {
                 series.remove();
             }
             changed.extend((series != *before).then_some(series));

@@ -90,9 +90,14 @@ impl DeviceReview {
             }
         };
         let (rule, context) = (output.alarm?, catalog.alarm_context(output, &device.id, now));
-        let mut has_refusal = false;
+        let (before, mut has_refusal) = (alarms.clone(), false);
         keys.retain(|key| match alarms.observe(rule, &key.seen, &context) {
-            Ok(effect) => effect.map(|it| alarms = it.alarms).is_some(),
+            Ok(Some(effect)) => {
+                alarms = effect.alarms;
+                true
+            }
+            // Another key's reading has ended this alarm, but may no longer hold when the results are stored.
+            Ok(None) => before.alarm(&key.seen.key).is_some() && alarms.alarm(&key.seen.key).is_none(),
             // One refused key is enough for the draft to report.
             Err(_) => !std::mem::replace(&mut has_refusal, true),
         });

@@ -142,6 +142,11 @@ impl<'a> AlarmDraft<'a> {
         !self.observations.is_empty()
     }
 
+    /// Fences the late commands of earlier leaders, as reading a message does.
+    pub fn claim(&mut self, partition: u16) {
+        self.read |= 1 << partition;
+    }
+
     /// Adds the results of a review that still hold.
     pub fn add_review(&mut self, partition: u16, review: &DeviceReview) {
         for seen in review.still_valid(self.catalog) {

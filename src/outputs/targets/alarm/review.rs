@@ -51,6 +51,8 @@ pub(super) async fn run(
         sleep(ACTIVITY_WAIT).await;
     }
     round.until_messages_finished().await?;
+    // A late command could otherwise start an alarm behind the scan.
+    round.write(|draft| draft.claim(round.partition)).await?.ok()?;
     let mut scan = ReviewScan::new(Arc::clone(renderer), Arc::clone(output), round.partition, due);
     let permit = scanning.acquire().await.ok()?;
     loop {

@@ -188,7 +188,8 @@ impl Catalog {
         }
     }
 
-    /// Removes all alarms of a device, which must still be in the catalog.
+    /// Ends all alarms of a device, which must still be in the catalog. A disabled one keeps the times of its readings,
+    /// because it may repeat them later.
     pub(in crate::domain::catalog) fn clear_alarms_of(
         &mut self,
         device: &Device,
@@ -201,8 +202,14 @@ impl Catalog {
         let space = SpaceId::Registry(device.registry_id.clone());
         let deleted = self.alarms.deleted_of(&device.registry_id).map(|it| it.head.id);
         for id in deleted.chain(self.outputs_of(&space).map(|it| it.id)).collect::<Vec<_>>() {
-            self.change_series(id, &device.id, None, events, |it| {
-                Some(SeriesChange::clearing(it.remove(), reason))
+            self.change_series(id, &device.id, None, events, |series| {
+                series.is_cleared_by_hand = false;
+                let alarm = if reason == AlarmClearReason::DeviceDisabled {
+                    series.take_alarm()
+                } else {
+                    series.remove()
+                };
+                Some(SeriesChange::clearing(alarm, reason))
             });
         }
     }

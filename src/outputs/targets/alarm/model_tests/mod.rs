@@ -16,6 +16,8 @@ use crate::testing::{for_all, with_deep_stack};
 
 const DEVICES: [&str; 2] = ["d0", "d1"];
 const PROBES: usize = 2;
+/// The time at which every run starts. Readings have whole seconds, and arrivals do not.
+const START: Timestamp = Timestamp::from_nanoseconds(500).plus_seconds(1_000_000);
 
 /// How the devices report, which stays the same in one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -179,9 +181,6 @@ fn a_review_of_healthy_devices_writes_no_observation() {
         }
         world.edit(RuleSettings { limit: 3, for_s: 0, states_key: false });
         world.take_step(&ModelStep::Drain { waits_for_timers: false });
-        assert_eq!(world.batch_sizes, [1], "one command has the one hot device, and ends the review");
+        assert_eq!(world.batch_sizes, [0, 1], "a claim, and the one hot device with the end of the review");
     });
 }
-
-/// The time at which every run starts.
-const START: Timestamp = Timestamp::from_nanoseconds(0).plus_seconds(1_000_000);

@@ -114,8 +114,11 @@ impl AlarmOracle {
             return;
         }
         for (probe, mut key) in device.keys.into_iter().enumerate() {
-            // A batch replaces the stored state of all probes.
-            key.is_stored &= !is_batched || is_rejected;
+            // A batch replaces the stored state of all probes, perhaps before a review has seen it.
+            if key.is_stored && is_batched && !is_rejected {
+                key.is_stored = false;
+                key.expected = if device.has_changed { Expectation::Unknown } else { key.expected };
+            }
             let own = || readings.iter().filter(|it| it.probe == probe).copied();
             if let Some(reading) = own().max_by_key(|it| (it.time_s, it.celsius)) {
                 let newest_s = key.newest.filter(|_| is_batched).map(|it| it.time_s);

@@ -350,6 +350,8 @@ impl<'a> AlarmWorld<'a> {
                 Some(ReviewStage::Requested(due.clone(), self.queue.len()))
             }
             Some(ReviewStage::Requested(due, end)) if self.head >= end => {
+                let ((), plan) = self.plan(|draft| draft.claim(0));
+                self.write(plan);
                 let mut scan = ReviewScan::new(self.renderer.clone().unwrap(), rule, 0, due);
                 scan.advance(&self.catalog, self.now, || false);
                 Some(ReviewStage::Scanned(scan, self.queue.len()))
