@@ -453,7 +453,10 @@ mod tests {
         };
         assert_eq!(required("messages:publish", "post"), json!(["entityId", "message"]));
         assert_eq!(required("cluster:setLease", "post"), json!(["leaseMs"]));
-        assert_eq!(required("registries/{registryId}/alarms:mute", "post"), json!(["deviceIds", "durationS"]));
+        assert_eq!(
+            required("registries/{registryId}/alarms:mute", "post"),
+            json!(["deviceIds", "durationS"])
+        );
         assert_eq!(required("authenticators/{name}", "put"), json!(["url", "registry"]));
         assert_eq!(
             operation("spaces/{spaceId}/outputs/{name}:pause", "post")["requestBody"]["required"],

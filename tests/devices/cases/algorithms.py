@@ -132,7 +132,9 @@ def webhook_certificates(stage):
     keys = [short_rsa(), ec.generate_private_key(ec.SECP521R1())]
     for number, (key, version) in enumerate(itertools.product(keys, (TLS_12, TLS_13))):
         ca, receiver = authority(stage, key=key), Receiver(stage, has_tls=True)
-        own = ca.issue("webhook", key=key, alternative_names=names, algorithm=hashes.SHA512())
+        # In TLS 1.2 the curve of the server's own key must be a key exchange group, and rustls has none for P-521.
+        own_key = None if (key.key_size, version) == (521, TLS_12) else key
+        own = ca.issue("webhook", key=own_key, alternative_names=names, algorithm=hashes.SHA512())
         receiver.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         receiver.tls.maximum_version = version
         receiver.tls.load_cert_chain(own.file, own.key_file)
