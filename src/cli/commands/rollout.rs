@@ -333,6 +333,10 @@ fn with_document(answer: &DynamicMessage, spelling: Spelling) -> Result<Value, C
         spec.replace("config", document::parse(spec.text("config"))?);
         rollout.replace("spec", spec);
     }
+    with_restored_documents(rollout)
+}
+
+fn with_restored_documents(mut rollout: Value) -> Result<Value, CliError> {
     if let Some(Value::List(mut restores)) = rollout.get("restores").cloned() {
         for restore in &mut restores {
             restore.replace("config", document::parse(restore.text("config"))?);
@@ -369,7 +373,7 @@ fn summary(answer: &DynamicMessage) -> Result<Value, CliError> {
     let mut shown =
         Value::Object(fields.filter_map(|name| Some((name.to_owned(), all.get(name)?.clone()))).collect());
     shown.replace("wave", Value::Text(wave_text(&rollout)));
-    Ok(shown)
+    with_restored_documents(shown)
 }
 
 fn row(answer: &DynamicMessage) -> Result<Value, CliError> {

@@ -50,7 +50,7 @@ def a_running_rollout_and_its_continuation(stage):
     same((fleet.rollout("bad-rest")["state"], fleet.rollout("bad")["rolledBackBy"]), ("running", ""))
 
     printed = fleet.node.run("rollout", "rollback", "bad", *IN_PLANT)
-    assert all(it in printed for it in ("state: done", '{"version":"0.9"}', "linked rollout reboot")), printed
+    assert all(it in printed for it in ("state: done", "0.9", "version", "null", "linked rollout reboot")), printed
     same(fleet.records("bad-rollback"), dict.fromkeys(set(fleet.pumps) - {late}, "succeeded") | {fixed: "overridden"})
     same([fleet.rollout("bad-rest")[key] for key in ("state", "rolledBackBy")], ["canceled", "bad-rollback"])
     same(fleet.rollout("reboot")["state"], "running")
