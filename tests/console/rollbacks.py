@@ -35,7 +35,10 @@ def open_console(stage, node, browser, inspect):
     it.registry("plant", *({"id": name, "name": name} for name in DEVICES))
     for name in DEVICES[:5]:
         node.run("twin", "set", name, '{"version": 2.00, "url": "<b>old</b>"}')
-    browser.sign_in(TOKEN)
+    browser.driver.get(browser.url)
+    browser.script("sessionStorage.setItem('rookery.token', arguments[0])", TOKEN)
+    browser.driver.refresh()
+    browser.arrived()
     return it
 
 

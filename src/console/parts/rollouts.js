@@ -88,7 +88,7 @@ export function stateLabel(rollout) {
   const { state, reason, counts } = rollout;
   const isIncomplete = rollout.overriddenBy?.some(({ partly }) => partly > 0);
   const hasErrors = state === 'done' && (rollout.errors > 0 || isIncomplete);
-  const isClean = state === 'done' && !counts.failed && sum(counts) > 0;
+  const isClean = state === 'done' && !counts.failed && sum(counts) > 0 && !rollout.rolledBackBy;
   const tone = needsAttention(rollout) || hasErrors ? '.bad' : state === 'paused' ? '.warn' : isClean ? '.good' : '';
   const detail = hasErrors ? ` ${t('rollout.with_errors')}` : reason && `: ${term('pause', reason)}`;
   return make(`span.label${tone}`, term('state', state), detail);
