@@ -182,7 +182,7 @@ def pages_say_nothing_false(it):
     with (client := RawClient(it.node.ports["mqtt"], "tiny", "late")).socket:
         assert client.connack
     visit(browser, "usage")
-    same([each.text for each in browser.visible("main h2") if "Folder" in each.text][0], "Folder small")
+    same(next(each.text for each in browser.visible("main h2") if "Folder" in each.text), "Folder small")
     visit(browser, "")
     refreshed(browser, lambda: "Quota reached or exceeded" in text_of(browser, "main"), "the warning")
     browser.says("a folder's quota on the Usage page")
@@ -278,8 +278,10 @@ def lists_show_everything(it):
 
 
 INVALID_FILES = [
-    "name,disabled,device.type,password,label.9,label.a,certificate_pem\n"
-    'a b,no,robot,short,1,x y,junk\nb,maybe\n,no,device\n4.9E+12\n#REF!\nc,,,aaaaaaaaaaaaaaaaaaaaa\nc\nd,,,,,,,,1\n"e',
+    (
+        "name,disabled,device.type,password,label.9,label.a,certificate_pem\n"
+        'a b,no,robot,short,1,x y,junk\nb,maybe\n,no,device\n4.9E+12\n#REF!\nc,,,aaaaaaaaaaaaaaaaaaaaa\nc\nd,,,,,,,,1\n"e'
+    ),
     f"id,name,status\n-x,{'n' * 51},ok\n",
     "id,name,name\n",
     "id,name,alias.up,alias.$x\ngate,one,,\nfree,f0,,\n,two,elsewhere,\n,three,,$devices/{id}/events\n",
