@@ -192,7 +192,7 @@ impl OutputStatuses {
             topic_warnings: Vec::new(),
             active_alarms: None,
             problems: Vec::new(),
-            setting_warnings: self.measurement(output).misspelled_keys(),
+            setting_warnings: self.measurement(output).skipping(),
             ignored_names: recent::newest(self.parts.of(output).flat_map(|it| &it.ignored_names)),
             unroutable: self.parts.of(output).map(|it| it.unroutable).sum(),
             complaints: complaints.into_iter().flatten().collect(),

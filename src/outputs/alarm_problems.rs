@@ -96,8 +96,8 @@ impl RuleMeasurement<'_> {
         self.lagging().into_iter().chain(self.failing()).chain(skipping).collect()
     }
 
-    /// The keys that messages keep lacking, as warnings about the settings.
-    pub fn misspelled_keys(&self) -> Vec<String> {
+    /// The keys that messages keep lacking.
+    fn misspelled_keys(&self) -> Vec<String> {
         if self.reports.iter().any(|report| report.has_raise_value) {
             return Vec::new();
         }
@@ -156,7 +156,8 @@ impl RuleMeasurement<'_> {
         problems.into_iter().flatten()
     }
 
-    fn skipping(&self) -> Vec<String> {
+    /// Why the settings seem not to fit the messages. These are also warnings about the settings.
+    pub fn skipping(&self) -> Vec<String> {
         let mut messages = self.misspelled_keys();
         if messages.is_empty() {
             messages.extend(frequent(self.findings().flat_map(|it| &it.unmatched_keys)).map(|(key, count)| {

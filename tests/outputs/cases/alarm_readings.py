@@ -140,6 +140,7 @@ def problems(site):
     site.set_rules(uplink=rule("", topics=["up/+"]), many=rule("many", {"raise": "item > 0", "key": "item"}, each="json"))
     site.client(REGISTRY).publish(*[ON] * 10, topic="up/1")
     until_problem(site, "uplink", "skipping", "`child`")
+    assert "`child`" in site.status("uplink")["settingWarnings"][0]
     until_problem(site, "batch", "failing", "dead letters")
     until(lambda: troubles(site) == [False, True], "the problems are notices")
     output_id = node.rest("GET", f"{OUTPUTS}/uplink")[1]["id"]
