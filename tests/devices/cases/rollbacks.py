@@ -48,6 +48,8 @@ def a_running_rollout_and_its_continuation(stage):
     same((plan["name"], plan["family"], plan["uncovered"]), ("bad-rollback", ["bad", "bad-rest"], ["reboot"]))
     same((restores(plan), plan["overridden_by"]), (expected, [{"name": "", "devices": 1, "partly": 0}]))
     same((fleet.rollout("bad-rest")["state"], fleet.rollout("bad")["rolledBackBy"]), ("running", ""))
+    until(lambda: "RolloutService.Rollback" in fleet.node.run("audit", "--format", "json"), "the preview is audited")
+    assert "RolloutService.Rollback" not in fleet.node.run("audit", "--reads=false", "--format", "json")
 
     printed = fleet.node.run("rollout", "rollback", "bad", *IN_PLANT)
     assert all(it in printed for it in ("state: done", "0.9", "version", "null", "linked rollout reboot")), printed
