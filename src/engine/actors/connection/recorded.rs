@@ -49,6 +49,9 @@ fn has_publish(rest: &[u8]) -> bool {
     match *rest {
         [] => false,
         [first, length @ ..0x80, ref body @ ..] if is_publish(first) => body.len() >= usize::from(length),
+        [first, low, high @ ..0x80, ref body @ ..] if is_publish(first) => {
+            body.len() >= usize::from(low & 0x7f) + 128 * usize::from(high)
+        }
         _ => search(rest),
     }
 }
@@ -75,10 +78,15 @@ impl LiveSession {
         if !matches!(flow, Flow::Continue) || self.fault.get_mut().is_some() || packet.topic.is_empty() {
             return self.record_unusual(&mut recorder, shard, (packet, rest), flow);
         }
-        if !recorder.is_off()
-            && let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time())
-        {
-            if recording.has_allowance() || !has_publish(rest) {
+        if recorder.is_off() {
+            return;
+        }
+        let (is_followed, now) = (has_publish(rest), shard.time());
+        if is_followed && recorder.skip_another(now) {
+            return;
+        }
+        if let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), now) {
+            if recording.has_allowance() || !is_followed {
                 record_accepted(&mut recording, packet);
             } else {
                 recording.skip(1);
@@ -126,37 +134,52 @@ fn record_accepted(recording: &mut Recording<'_>, packet: &PublishRef<'_>) {
     recording.push(message_of(packet));
 }
 
-/// Records a burst whose last packet has `last_bytes`. `rest` is what follows the burst in its read.
+/// The message in a packet of a burst to `topic`. This is much cheaper than a [`PublishOutline`].
+#[inline(always)]
+fn message_in_burst<'a>(packet: &'a [u8], topic: &'a str, version: Version) -> RecentMessage<'a> {
+    let length_bytes = 1 + packet[1..].iter().take_while(|byte| **byte >= 0x80).count();
+    let payload = &packet[1 + length_bytes + 2 + topic.len() + usize::from(version.has_properties())..];
+    let payload_bytes = payload.len() as u32;
+    RecentMessage { topic: topic.as_bytes(), payload, payload_bytes, ..RecentMessage::default() }
+}
+
+/// Records the first messages of a burst while the allowance lasts, and returns their number.
+#[inline(never)]
+fn record_allowed(recording: &mut Recording<'_>, burst: Burst<'_>, topic: &str, version: Version) -> u32 {
+    let (mut packets, mut recorded) = (burst.packets(), 0);
+    while recording.has_allowance()
+        && let Some(packet) = packets.next()
+    {
+        recording.push(message_in_burst(packet, topic, version));
+        recorded += 1;
+    }
+    recorded
+}
+
+/// Records a burst to `topic`, whose last packet has `last_bytes`. `rest` is what follows the burst in its read.
 #[inline(never)]
 pub(super) fn record_burst(
     recorder: &RefCell<MessageRecorder>,
     shard: &mut ShardState,
     (burst, last_bytes, rest): (Burst<'_>, usize, &[u8]),
-    version: Version,
+    (topic, version): (&str, Version),
 ) {
     let mut recorder = recorder.borrow_mut();
     if recorder.is_off() {
         return;
     }
-    let Some(mut recording) = recorder.begin(MessageDirection::In, shard.tick(), shard.time()) else {
-        return;
-    };
-    let (mut packets, mut left) = (burst.packets(), burst.count);
-    while left > 0 {
-        let allowed = if recording.has_allowance() { packets.next() } else { None };
-        let packet = match allowed {
-            Some(packet) => packet,
-            None if has_publish(rest) => return recording.skip(left),
-            None => {
-                if left > 1 {
-                    recording.skip(left - 1);
-                }
-                left = 1;
-                &burst.bytes[burst.bytes.len() - last_bytes..]
-            }
-        };
-        recording.push(PublishOutline::read(packet, version).into());
-        left -= 1;
+    let (tick, now, mut left) = (shard.tick(), shard.time(), burst.count);
+    let Some(mut recording) = recorder.begin(MessageDirection::In, tick, now) else { return };
+    if recording.has_allowance() {
+        // A reborrow, so that the flood's path keeps the recording in registers.
+        left -= record_allowed(&mut recording.reborrow(), burst, topic, version);
+    }
+    let keeps_last = left > 0 && !has_publish(rest);
+    if left > u32::from(keeps_last) {
+        recording.skip(left - u32::from(keeps_last));
+    }
+    if keeps_last {
+        recording.push(message_in_burst(&burst.bytes[burst.bytes.len() - last_bytes..], topic, version));
     }
 }
 

@@ -35,6 +35,11 @@ impl MessageList {
         self.rings[direction as usize].skip(count, at);
     }
 
+    #[inline]
+    pub fn skip_another(&mut self, direction: MessageDirection) -> bool {
+        self.rings[direction as usize].skip_another()
+    }
+
     /// Records a loss in both directions.
     pub fn note_loss(&mut self, until: Timestamp) {
         self.rings.iter_mut().for_each(|ring| ring.note_loss(until));

@@ -116,6 +116,16 @@ impl MessageRecorder {
         Some(Recording { list: &mut lent.list, allowance, direction, keeps_payloads, now })
     }
 
+    /// Counts a message from the device, if the previous one of the read at `now` was only counted too. This is the
+    /// cheap path of a flood.
+    #[inline(always)]
+    pub fn skip_another(&mut self, now: Timestamp) -> bool {
+        let allowance = &self.allowances[MessageDirection::In as usize];
+        allowance.messages == 0
+            && allowance.last_at >= now
+            && self.lent.as_deref_mut().is_some_and(|lent| lent.list.skip_another(MessageDirection::In))
+    }
+
     #[cold]
     #[inline(never)]
     fn borrow_list(&mut self, now: Timestamp) {
@@ -151,6 +161,12 @@ impl MessageRecorder {
 }
 
 impl Recording<'_> {
+    #[inline(always)]
+    pub fn reborrow(&mut self) -> Recording<'_> {
+        let (direction, keeps_payloads, now) = (self.direction, self.keeps_payloads, self.now);
+        Recording { list: &mut *self.list, allowance: &mut *self.allowance, direction, keeps_payloads, now }
+    }
+
     /// Whether the next message is within the allowance.
     #[inline(always)]
     pub fn has_allowance(&self) -> bool {

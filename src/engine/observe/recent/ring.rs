@@ -117,6 +117,16 @@ impl MessageRing {
         self.skipped_at = at;
     }
 
+    /// Counts one more message at the time of the last skipped one, unless a record has followed that.
+    #[inline]
+    pub(super) fn skip_another(&mut self) -> bool {
+        let is_skipping = self.skipped > 0;
+        if is_skipping {
+            self.skipped = self.skipped.saturating_add(1);
+        }
+        is_skipping
+    }
+
     pub(super) fn note_loss(&mut self, until: Timestamp) {
         self.lost_until = self.lost_until.max(until);
     }

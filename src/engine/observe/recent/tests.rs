@@ -130,9 +130,14 @@ impl Node {
         messages: &[RecentMessage<'_>],
     ) -> Timestamp {
         let (tick, now) = fleet.moment();
-        if let Some(mut recording) = self.connections[connection].begin(direction, tick, now) {
-            for (position, message) in messages.iter().enumerate() {
-                if recording.has_allowance() || direction == In && position + 1 == messages.len() {
+        let recorder = &mut self.connections[connection];
+        for (position, message) in messages.iter().enumerate() {
+            let is_last = position + 1 == messages.len();
+            if direction == In && !is_last && recorder.skip_another(now) {
+                continue;
+            }
+            if let Some(mut recording) = recorder.begin(direction, tick, now) {
+                if recording.has_allowance() || direction == In && is_last {
                     recording.push(*message);
                 } else {
                     recording.skip(1);
