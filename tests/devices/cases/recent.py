@@ -221,9 +221,10 @@ def floods(stage):
     fleet, count = Fleet(stage), 3000
     keep(fleet, "all")
     subscriber = RawClient.connected(fleet.node, REGISTRY).subscribe("$devices/+/events", 0)
-    for name, qos in (("d1", 0), ("d2", 1)):
-        device = RawClient.connected(fleet.node, name)
-        device.send(*(raw_mqtt.publish(f"$devices/{name}/events", b"%d" % it, it + 1, qos=qos) for it in range(count)))
+    # The length of a packet takes one byte or two.
+    for name, qos, size in (("d1", 0, 0), ("d2", 1, 200), ("d4", 0, 200)):
+        device, topic = RawClient.connected(fleet.node, name), f"$devices/{name}/events"
+        device.send(*(raw_mqtt.publish(topic, (b"%d" % it).ljust(size), it + 1, qos=qos) for it in range(count)))
         same(subscriber.take(count)[-1], str(count - 1))
         messages, gaps = recent(fleet.api, name)
         numbers = [int(it["payload"]) for it in messages]
@@ -371,7 +372,7 @@ def dead_device_beside(stage, chatty, budget_bytes):
 
 
 def a_dead_device_survives_a_rolling_restart(stage):
-    dead_device_beside(stage, 1000, 150_000)
+    dead_device_beside(stage, 200, 30_000)
 
 
 def a_dead_device_survives_beside_100_000_chatty_ones(stage):

@@ -285,7 +285,12 @@ impl LiveSession {
         fan_out::deliver_burst(shard, targets, burst);
         shard.end_sample();
         if let Some(recorder) = link.recorder.get() {
-            record_burst(recorder, shard, (burst, last_bytes, &bytes[burst.bytes.len()..]), (route.published_as(), version));
+            record_burst(
+                recorder,
+                shard,
+                (burst, last_bytes, &bytes[burst.bytes.len()..]),
+                (route.published_as(), version),
+            );
         }
         Some(burst.bytes.len())
     }
