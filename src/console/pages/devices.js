@@ -224,8 +224,9 @@ class List {
 
   constructor(wanted, place, count, signal) {
     Object.assign(this, { wanted, place, count, signal, reading: new AbortController() });
+    const findAll = (progress) => this.all(progress);
     const findAmong = (ids) => devicesById(ids, signal, this.conditions());
-    this.selection = mayEdit() ? new DeviceSelection((progress) => this.all(progress), findAmong, this.refresh) : undefined;
+    this.selection = mayEdit() ? new DeviceSelection(findAll, findAmong, this.refresh) : undefined;
     // For narrow screens, where a table has no head.
     const options = Object.entries(ORDERS).flatMap(([order, key]) => [
       [`${order} `, `${t(key)} ↑`],

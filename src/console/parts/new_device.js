@@ -25,7 +25,7 @@ export async function createDevice({ registryId, name, username, deviceType, cer
 
 /**
  * The dialog. What is known already, such as the certificate of a refused client, is filled in.
- * @param {{registryId?: string, name?: string, username?: string, certificate?: string, created?: () => unknown}} [known]
+ * @param {{registryId?: string, name?: string, username?: string, certificate?: string, created?: Function}} [known]
  */
 export async function newDevice({ registryId, name = '', username = '', certificate = '', created } = {}) {
   const registries = (await spaces('registry')).filter(({ id }) => mayEdit(id));
