@@ -126,7 +126,8 @@ function accessSwitch(device) {
   // The verb is that of the button's label. Somebody else may disable the device while the question is open.
   const act = (verb) => setAccess(device.id, verb).then(show);
   const question = { title: t('disable.title', { name: nameOf(device) }), text: t('device.disable_text') };
-  const turn = () => (isDisabled ? act('enable') : ask({ ...question, action: t('disable'), act: () => act('disable') }));
+  const turn = () =>
+    isDisabled ? act('enable') : ask({ ...question, action: t('disable'), act: () => act('disable') });
   const onclick = performing(turn, (error) => setPageError(errorText(error)));
   const button = make('button.button', { onclick }, t('disable'));
   const set = (value) => {

@@ -143,6 +143,8 @@ function currentAdvice({ remedy, code, outlook, removedTime, entityType, entityI
     obstacle.code !== code && make('p', t('refused.now', obstacle)),
     hasRemedy && make('p', advice(obstacle.remedy, subject)),
     // The card already says that a removed certificate must be replaced.
-    nextObstacle && !removedTime && make('p', t('refused.then', nextObstacle), ' ', advice(nextObstacle.remedy, subject)),
+    !removedTime &&
+      nextObstacle &&
+      make('p', t('refused.then', nextObstacle), ' ', advice(nextObstacle.remedy, subject)),
   ];
 }

@@ -225,8 +225,9 @@ fn what_a_viewer_may_not_call_is_audited_unless_it_publishes_or_has_no_payload()
     unaudited.retain(|name| !name.ends_with(".Publish"));
     unaudited.sort();
     // `Apply` writes its own records.
-    let expected = "AuditService.List AuthenticatorService.Get AuthenticatorService.List FleetService.Apply \
-                    ImportService.ParseCsv IssuerService.Get IssuerService.List TokenService.List";
+    let expected = "AuditService.List AuthenticatorService.Get AuthenticatorService.List \
+                    CredentialService.CheckCertificate FleetService.Apply ImportService.ParseCsv \
+                    IssuerService.Get IssuerService.List TokenService.List";
     assert_eq!(unaudited.join(" "), expected);
 }
 
