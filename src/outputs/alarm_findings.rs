@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_engine::domain::alarm::{ALARM_KEYS_MAX, AlarmVerdict};
+use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::stable_hash::stable_hash;
 use rookery_proto::rookery::node::v1::{self as pb, output_reports::Report};
 use smol_str::SmolStr;
@@ -13,8 +14,7 @@ use tokio::time::Instant;
 
 use crate::definition::Definition;
 use crate::pace::now;
-use crate::record::device_of;
-use crate::targets::contract::BatchEntry;
+use crate::record::{AlarmReading, device_of};
 
 /// A finding ends this long after its last occurrence.
 pub(crate) const FINDING_LIFETIME: Duration = Duration::from_hours(1);
@@ -81,13 +81,13 @@ struct ReadingFindings {
 }
 
 impl ReadingFindings {
-    fn compare_topics(&mut self, entry: &BatchEntry<'_>, verdict: AlarmVerdict, at: Instant) {
+    fn compare_topics(&mut self, message: &QueuedMessage, verdict: AlarmVerdict, at: Instant) {
         if verdict != AlarmVerdict::Raise && (verdict == AlarmVerdict::Keep || self.raising_topics.is_empty())
         {
             return;
         }
         let (device, topic) =
-            (stable_hash(device_of(entry.message).bytes()), stable_hash(entry.message.topic.iter().copied()));
+            (stable_hash(device_of(message).bytes()), stable_hash(message.topic.iter().copied()));
         if verdict == AlarmVerdict::Raise {
             if self.raising_topics.len() >= RAISING_DEVICES_MAX {
                 self.raising_topics.clear();
@@ -124,7 +124,12 @@ impl Drop for ReviewStatus<'_> {
 }
 
 impl AlarmFindings {
-    pub fn note_readings(&self, revision: u64, definition: &Definition, entries: &[BatchEntry<'_>]) {
+    pub fn note_readings<'a>(
+        &self,
+        revision: u64,
+        definition: &Definition,
+        readings: impl Iterator<Item = (&'a QueuedMessage, &'a AlarmReading)>,
+    ) {
         let Some(alarm) = &definition.alarm else { return };
         // Any other key comes from a payload, which viewers may not see.
         let is_named = |key: &str| {
@@ -134,15 +139,12 @@ impl AlarmFindings {
         if found.revision != revision {
             *found = ReadingFindings { revision, ..ReadingFindings::default() };
         }
-        for entry in entries {
-            let Some(reading) = &entry.record.alarm else { continue };
+        for (message, reading) in readings {
             match &reading.raise {
-                Ok(Some(_))
-                    if device_of(entry.message).is_empty() && reading.item.is_none_or(|it| it == 0) =>
-                {
+                Ok(Some(_)) if device_of(message).is_empty() && reading.item.is_none_or(|it| it == 0) => {
                     found.backend_messages.add(at);
                 }
-                _ if device_of(entry.message).is_empty() => continue,
+                _ if device_of(message).is_empty() => continue,
                 Ok(value) => found.has_value |= value.is_some(),
                 Err(key) if reading.meets_a_term => {
                     found.unmatched_keys.add(if is_named(key) { key.as_str() } else { "" }, at);
@@ -156,7 +158,7 @@ impl AlarmFindings {
                 found.missing_keys.add(key, at);
             }
             if may_mix_topics {
-                found.compare_topics(entry, reading.verdict, at);
+                found.compare_topics(message, reading.verdict, at);
             }
         }
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_engine::domain::id::{DeviceId, RegistryId};
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::domain::queue::QueuedMessage;
 use rookery_engine::domain::queue::envelope::Envelope;
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
@@ -46,10 +45,9 @@ impl WatchedRule {
             ..QueuedMessage::new(NOW, topic.into(), QoS::AtLeastOnce, Bytes::new(), payload.into())
         };
         let records = self.renderer.render(&message, &catalog_with_devices(&["d"])).unwrap().records;
-        let entries: Vec<_> =
-            records.iter().map(|record| BatchEntry { partition: 0, message: &message, record }).collect();
         for node in self.nodes.iter().cycle().take(count) {
-            node.note_readings(1, &self.renderer.definition, &entries);
+            let readings = records.iter().filter_map(|record| Some((&message, record.alarm.as_deref()?)));
+            node.note_readings(1, &self.renderer.definition, readings);
         }
     }
 

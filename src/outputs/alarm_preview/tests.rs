@@ -126,7 +126,10 @@ fn messages_of_no_device_and_alarm_events_are_skipped_before_any_error() {
 fn the_items_of_a_message_apply_in_the_order_of_their_times() {
     let keys = json!({
         "each": "json",
-        "alarm": { "raise": "item.t > 80", "for": "1m", "key": "item.probe", "time": "item.at", "labels": { "p": "item.probe", "x": "item.x" } },
+        "alarm": {
+            "raise": "item.t > 80", "for": "1m", "key": "item.probe", "time": "item.at",
+            "labels": { "p": "item.probe", "x": "item.x" },
+        },
     });
     let now_s = rookery_engine::clock::now().seconds();
     let iso = Timestamp::default().plus_seconds(now_s - 200).rfc3339();

@@ -137,7 +137,8 @@ def problems(site):
     """A rule skipped the readings of a backend without a word."""
     node = site.node
     site.registry["rules"] = [{"publish": ["up/+"]}]
-    site.set_rules(uplink=rule("", topics=["up/+"]), many=rule("many", {"raise": "item > 0", "key": "item"}, each="json"))
+    many = rule("many", {"raise": "item > 0", "key": "item"}, each="json")
+    site.set_rules(uplink=rule("", topics=["up/+"]), many=many)
     site.client(REGISTRY).publish(*[ON] * 10, topic="up/1")
     until_problem(site, "uplink", "skipping", "`child`")
     assert "`child`" in site.status("uplink")["settingWarnings"][0]

@@ -62,9 +62,9 @@ pub use alarms::alarm_change::{
 };
 pub use alarms::alarm_query::{AlarmFilter, AlarmPage, ListedAlarm};
 pub use alarms::alarm_table::AlarmItem;
-pub use alarms::mutes::{AlarmMutePage, ListedMute, MuteScope};
-pub use alarms::reviews::DueReview;
-pub use alarms::rule_alarms::{AlarmCounts, AlarmRuleHead, RuleAlarms};
+pub use alarms::mute_query::{AlarmMutePage, ListedMute};
+pub use alarms::mutes::MuteScope;
+pub use alarms::rule_alarms::{AlarmCounts, AlarmRuleHead, DueReview, RuleAlarms};
 pub use clients::admission;
 pub use clients::messages::Selection;
 pub use clients::monitoring_reader::{DueDevice, MonitoringReader};

@@ -68,7 +68,9 @@ impl AlarmTarget {
             }
         }
         let AlarmWriter { output, health, .. } = &self.writer;
-        health.alarms.note_readings(output.revision, &self.renderer.definition, &batch[..changes.len()]);
+        let readings =
+            batch[..changes.len()].iter().filter_map(|it| Some((it.message, it.record.alarm.as_deref()?)));
+        health.alarms.note_readings(output.revision, &self.renderer.definition, readings);
         Ok(())
     }
 }

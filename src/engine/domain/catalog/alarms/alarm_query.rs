@@ -8,8 +8,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
 use super::rule_alarms::{AlarmCounts, AlarmPhase, AlarmRank, RuleAlarms};
-use crate::domain::alarm::{Alarm, AlarmId, AlarmKey, AlarmSeverity, AlarmState, latest_present};
+use crate::domain::alarm::{
+    ALARM_BYTES, Alarm, AlarmId, AlarmKey, AlarmSeverity, AlarmState, latest_present,
+};
 use crate::domain::catalog::entity::Device;
+use crate::domain::catalog::gates::Gate;
 use crate::domain::catalog::queries::merge::merge_by_key;
 use crate::domain::catalog::queries::page::{PAGE_SIZE_MAX, PageError, PageRequest};
 use crate::domain::catalog::state::Catalog;
@@ -18,6 +21,9 @@ use crate::domain::id::{DeviceId, RegistryId};
 use crate::domain::output::Output;
 use crate::domain::principal::SpaceId;
 use crate::domain::timestamp::Timestamp;
+
+/// [`ALARM_BYTES`] before [`Gate::ALARM_KEYS`].
+const KEYLESS_ALARM_BYTES: u64 = 300;
 
 /// Selects alarms. `None` selects any value.
 #[derive(Debug, Clone, Default)]
@@ -278,6 +284,11 @@ impl Catalog {
         let future = Timestamp::from_nanoseconds(latest_present(now).nanoseconds.saturating_add(1));
         let all = due.chain(unmuted).chain(timers(AlarmPhase::Pending, future));
         all.take(max).map(|(_, device, key)| (device.clone(), key.clone())).collect()
+    }
+
+    /// What alarms and mutes count as stored bytes. `part` selects a space, a folder or the total.
+    pub fn alarm_bytes(&self, part: impl Fn(&UsageLedger) -> u64) -> u64 {
+        self.alarms.bytes(if self.has(Gate::ALARM_KEYS) { ALARM_BYTES } else { KEYLESS_ALARM_BYTES }, part)
     }
 
     /// Whether the quota of stored bytes and the folder's share allow alarms to take `bytes` more.

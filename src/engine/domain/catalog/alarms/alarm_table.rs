@@ -6,18 +6,12 @@ use imbl::{OrdMap, OrdSet};
 
 use super::alarm_change::AlarmMark;
 use super::mutes::{MuteScope, MuteTable};
-use super::reviews::DueReview;
-use super::rule_alarms::{AlarmRuleHead, RuleAlarms};
-use crate::domain::alarm::{ALARM_BYTES, AlarmMute, AlarmSeries, DeviceAlarms};
-use crate::domain::catalog::gates::Gate;
-use crate::domain::catalog::state::Catalog;
+use super::rule_alarms::{AlarmRuleHead, DueReview, RuleAlarms};
+use crate::domain::alarm::{AlarmMute, AlarmSeries, DeviceAlarms};
 use crate::domain::fairness::UsageLedger;
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
-
-/// [`ALARM_BYTES`] before [`Gate::ALARM_KEYS`].
-const KEYLESS_ALARM_BYTES: u64 = 300;
 
 /// One item of the table in a snapshot. A rule precedes its alarms and reviews.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,14 +45,6 @@ pub(in crate::domain::catalog) struct AlarmTable {
     text_bytes: UsageLedger,
 }
 
-impl Catalog {
-    /// What alarms and mutes count as stored bytes. `part` selects a space, a folder or the total.
-    pub fn alarm_bytes(&self, part: impl Fn(&UsageLedger) -> u64) -> u64 {
-        let each = if self.has(Gate::ALARM_KEYS) { ALARM_BYTES } else { KEYLESS_ALARM_BYTES };
-        each * part(&self.alarms.keys) + part(&self.alarms.text_bytes) + part(self.alarms.mutes.usage())
-    }
-}
-
 impl AlarmTable {
     pub(in crate::domain::catalog) fn rule(&self, id: QueueId) -> Option<&RuleAlarms> {
         self.rules.get(&id)
@@ -70,6 +56,11 @@ impl AlarmTable {
 
     pub(super) fn has_keys(&self) -> bool {
         self.keys.total() > 0
+    }
+
+    /// The stored bytes of the `part` that is selected from each ledger, if a key counts `key_bytes`.
+    pub(super) fn bytes(&self, key_bytes: u64, part: impl Fn(&UsageLedger) -> u64) -> u64 {
+        key_bytes * part(&self.keys) + part(&self.text_bytes) + part(self.mutes.usage())
     }
 
     /// The number of keys and mutes.

@@ -6,10 +6,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
-use rookery_thresholds::Threshold;
-
-use super::rule_alarms::RuleAlarms;
+use super::rule_alarms::DueReview;
 use crate::domain::address::CanonicalTopic;
 use crate::domain::catalog::entity::{Device, StoredMessage};
 use crate::domain::catalog::gates::Gate;
@@ -19,60 +16,7 @@ use crate::domain::kind::Kind;
 use crate::domain::output::Output;
 use crate::domain::principal::SpaceId;
 use crate::domain::queue::QueueId;
-use crate::domain::queue::copies::each_partition;
 use crate::domain::twin;
-
-/// With more changed devices in a partition, the rule reviews all of its devices instead.
-const CHANGED_DEVICES_MAX: Threshold = Threshold::new(512, 4);
-
-/// What a rule has yet to review in one partition, each with the number of its latest request.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DueReview {
-    /// Set if all devices are due.
-    pub all: Option<u64>,
-    pub devices: OrdMap<DeviceId, u64>,
-}
-
-impl DueReview {
-    /// The number of the latest request.
-    pub fn last_request(&self) -> u64 {
-        self.devices.values().copied().chain(self.all).max().unwrap_or_default()
-    }
-}
-
-impl RuleAlarms {
-    pub fn due_review(&self, partition: u16) -> Option<&DueReview> {
-        self.reviews.get(&partition)
-    }
-
-    /// `partitions` has one bit each.
-    pub(super) fn request_reviews(&mut self, partitions: u64) {
-        self.head.last_request += 1;
-        let due = DueReview { all: Some(self.head.last_request), devices: OrdMap::new() };
-        for partition in each_partition(partitions).filter(|it| usize::from(*it) < self.head.marks.len()) {
-            self.reviews.insert(partition, due.clone());
-        }
-    }
-
-    fn request_review_of(&mut self, device: &DeviceId) {
-        let partition = self.partition_of(device);
-        if self.due_review(partition).is_some_and(|due| due.devices.len() >= CHANGED_DEVICES_MAX.get()) {
-            return self.request_reviews(1 << partition);
-        }
-        self.head.last_request += 1;
-        self.reviews.entry(partition).or_default().devices.insert(device.clone(), self.head.last_request);
-    }
-
-    pub(super) fn finish_review(&mut self, partition: u16, last_request: u64) {
-        let Some(due) = self.reviews.remove(&partition) else { return };
-        let all = due.all.filter(|request| *request > last_request);
-        let devices: OrdMap<_, _> =
-            due.devices.into_iter().filter(|(_, request)| *request > last_request).collect();
-        if all.is_some() || !devices.is_empty() {
-            self.reviews.insert(partition, DueReview { all, devices });
-        }
-    }
-}
 
 impl Output {
     /// Whether this is a rule that a review could find anything for. Without readings, it can only check the scope.

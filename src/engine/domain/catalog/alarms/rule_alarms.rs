@@ -1,17 +1,18 @@
-//! The alarms of one rule, with their indices.
+//! The alarms of one rule, with their indices and the reviews that are due.
 
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use rookery_thresholds::Threshold;
 use smol_str::SmolStr;
 
 use super::alarm_change::AlarmMark;
-use super::reviews::DueReview;
 use crate::domain::alarm::{Alarm, AlarmKey, AlarmSeries, AlarmSeverity, AlarmState, DeviceAlarms};
 use crate::domain::id::{DeviceId, FolderId, RegistryId};
 use crate::domain::placement::home_of_message;
 use crate::domain::queue::QueueId;
+use crate::domain::queue::copies::each_partition;
 use crate::domain::timestamp::Timestamp;
 
 /// Pending alarms have their rule's present severity, so the index has them all under this one.
@@ -114,6 +115,24 @@ impl AlarmRank {
         let (severity, time) =
             (Reverse(AlarmSeverity::Critical), Reverse(Timestamp::from_nanoseconds(u64::MAX)));
         Self { severity, time, device: DeviceId::new(""), key: AlarmKey::default() }
+    }
+}
+
+/// With more changed devices in a partition, the rule reviews all of its devices instead.
+const CHANGED_DEVICES_MAX: Threshold = Threshold::new(512, 4);
+
+/// What a rule has yet to review in one partition, each with the number of its latest request.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DueReview {
+    /// Set if all devices are due.
+    pub all: Option<u64>,
+    pub devices: OrdMap<DeviceId, u64>,
+}
+
+impl DueReview {
+    /// The number of the latest request.
+    pub fn last_request(&self) -> u64 {
+        self.devices.values().copied().chain(self.all).max().unwrap_or_default()
     }
 }
 
@@ -230,5 +249,39 @@ impl RuleAlarms {
         let time = if phase == AlarmPhase::Pending { Some(alarm.timer_start()) } else { alarm.muted_until() };
         let timer = time.map(|time| (self.partition_of(device), phase, time, device.clone(), key.clone()));
         ((phase, AlarmRank::of(device, key, alarm, PENDING_SEVERITY)), timer)
+    }
+}
+
+impl RuleAlarms {
+    pub fn due_review(&self, partition: u16) -> Option<&DueReview> {
+        self.reviews.get(&partition)
+    }
+
+    /// `partitions` has one bit each.
+    pub(super) fn request_reviews(&mut self, partitions: u64) {
+        self.head.last_request += 1;
+        let due = DueReview { all: Some(self.head.last_request), devices: OrdMap::new() };
+        for partition in each_partition(partitions).filter(|it| usize::from(*it) < self.head.marks.len()) {
+            self.reviews.insert(partition, due.clone());
+        }
+    }
+
+    pub(super) fn request_review_of(&mut self, device: &DeviceId) {
+        let partition = self.partition_of(device);
+        if self.due_review(partition).is_some_and(|due| due.devices.len() >= CHANGED_DEVICES_MAX.get()) {
+            return self.request_reviews(1 << partition);
+        }
+        self.head.last_request += 1;
+        self.reviews.entry(partition).or_default().devices.insert(device.clone(), self.head.last_request);
+    }
+
+    pub(super) fn finish_review(&mut self, partition: u16, last_request: u64) {
+        let Some(due) = self.reviews.remove(&partition) else { return };
+        let all = due.all.filter(|request| *request > last_request);
+        let devices: OrdMap<_, _> =
+            due.devices.into_iter().filter(|(_, request)| *request > last_request).collect();
+        if all.is_some() || !devices.is_empty() {
+            self.reviews.insert(partition, DueReview { all, devices });
+        }
     }
 }

@@ -90,6 +90,7 @@ fn step() -> impl Strategy<Value = ModelStep> {
     let reading = (0..PROBES, 0..10_u8, prop_oneof![0..2_u64, 0..30_u64])
         .prop_map(|(probe, celsius, time_s)| ProbeReading { probe, celsius, time_s });
     let message = (device(), prop::collection::vec(reading, 1..5), rarely());
+    let mute = (device(), prop_oneof![Just(0_u64), 1..40_u64]);
     let process = (1..5_usize, rarely(), any::<bool>());
     prop_oneof![
         12 => message.prop_map(|(device, readings, is_rejected)| ModelStep::Publish { device, readings, is_rejected }),
@@ -98,7 +99,7 @@ fn step() -> impl Strategy<Value = ModelStep> {
         2 => (device(), 2..8_u8).prop_map(|(device, limit)| ModelStep::SetLimit(device, limit)),
         2 => (device(), 0..3_u8).prop_map(|(device, region)| ModelStep::Move(device, region)),
         1 => (device(), rarely()).prop_map(|(device, stays)| ModelStep::Disable(device, stays)),
-        2 => (device(), prop_oneof![Just(0_u64), 1..40_u64]).prop_map(|(device, seconds)| ModelStep::Mute(device, seconds)),
+        2 => mute.prop_map(|(device, seconds)| ModelStep::Mute(device, seconds)),
         1 => device().prop_map(ModelStep::Acknowledge),
         2 => device().prop_map(ModelStep::Clear),
         2 => any::<bool>().prop_map(ModelStep::Pause),
