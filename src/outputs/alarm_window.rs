@@ -45,7 +45,7 @@ impl AlarmEventWindow {
 #[cfg(test)]
 mod tests {
     use rookery_engine::clock;
-    use rookery_engine::store::isolation::PartitionProgress;
+    use rookery_engine::store::partition_progress::PartitionProgress;
 
     use super::*;
 

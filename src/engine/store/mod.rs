@@ -11,7 +11,7 @@
 //!   memory.
 //! * Startup: [`duty`] retries startup changes such as [`limits`] and [`migrations`].
 //! * [`queues`] is the other replicated state: the messages of persistent sessions, shared subscriptions and outputs.
-//!   [`isolation`] limits the effects of a stopped partition.
+//!   [`isolation`] limits the effects of a stopped partition, which [`partition_progress`] detects.
 //! * [`leader`] has the work of the catalog's leader, and [`directory`] the other files of the data directory.
 //!
 //! Invariants: storage wire types stay in [`wire`]. Raft is not visible above this module, and this module uses no
@@ -30,6 +30,7 @@ mod limits;
 pub mod memory_guard;
 mod migrations;
 pub mod open;
+pub mod partition_progress;
 pub mod queues;
 pub mod replica;
 pub mod rollout_inbox;

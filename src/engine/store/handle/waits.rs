@@ -15,7 +15,7 @@ use crate::domain::catalog::{Catalog, Event, WillKey};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
-use crate::store::isolation::PartitionProgress;
+use crate::store::partition_progress::PartitionProgress;
 use crate::store::rollout_inbox::RolloutInbox;
 
 type Done = Box<dyn FnOnce() + Send>;

@@ -10,7 +10,8 @@ use rookery_thresholds::Threshold;
 use crate::domain::catalog::SPOOL_BYTES_MAX;
 use crate::domain::stamp::Stamp;
 use crate::store::handle::catalog::CatalogHandle;
-use crate::store::isolation::{STOPPED_WILL_SHARE_BYTES, SpoolProgress};
+use crate::store::isolation::STOPPED_WILL_SHARE_BYTES;
+use crate::store::partition_progress::SpoolProgress;
 
 /// How much the spool may grow before ticks wait: about 6,000 disconnects with a will and an event.
 const GROWTH_BYTES_MAX: Threshold<u64> = Threshold::new(4 << 20, 1024);
