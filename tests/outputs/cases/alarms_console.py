@@ -24,7 +24,8 @@ def check(browser, name):
         browser.script("document.documentElement.dataset.theme = arguments[0]", theme)
         browser.script("document.querySelector('main').getAnimations().forEach((it) => it.finish())")
         same((name, theme, browser.driver.execute_async_script(AXE)), (name, theme, []))
-    check_appearance(browser, name)
+    # axe-core has checked the names. Asking the browser for each one takes minutes for a long list.
+    check_appearance(browser, name, checks_names=False)
 
 
 def invalid_inputs(browser):

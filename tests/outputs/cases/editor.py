@@ -31,12 +31,13 @@ def choose(browser, label, value):
     browser.named("select", label).find_element("css selector", f"[value={value}]").click()
 
 
-def check_appearance(browser, name):
+def check_appearance(browser, name, *, checks_names=True):
     """Also saves a screenshot if ROOKERY_SCREENSHOTS names a directory."""
     assert not browser.script("return window.ran || document.querySelector('img[src=x]')")
     assert browser.script("return document.documentElement.scrollWidth <= innerWidth")
     assert not (found := browser.script((CONSOLE / "contrast.js").read_text())), found
-    browser.wait(browser.all_named, "name for every control")
+    if checks_names:
+        browser.wait(browser.all_named, "name for every control")
     if directory := os.environ.get("ROOKERY_SCREENSHOTS"):
         width, height = browser.script("return [innerWidth, document.documentElement.scrollHeight]")
         screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
