@@ -35,7 +35,7 @@ export function changeList(changes) {
   const rows = changes.map(({ atS, state, key, labels, values }) =>
     make(
       'li',
-      make('div', alarmState({ state }), key && [' ', make('code', key)], alarmDetails({ labels, values })),
+      make('div', make('p', alarmState({ state }), key && [' ', make('code', key)]), alarmDetails({ labels, values })),
       make('span.soft', t('alarm.at', { seconds: atS })),
     ),
   );

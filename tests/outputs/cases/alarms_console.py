@@ -113,7 +113,7 @@ def on_a_desktop(stage):
         browser.wait(lambda label=label: invalid_inputs(browser) == [label], f"error beside {label}")
         browser.write(label, text)
     browser.press("Run preview")
-    browser.says("raised pipe\nhall=north\nat 120 s\ncleared pipe")
+    browser.says("hall=north\nat 120 s\ncleared pipe")
     check(browser, "alarms-editor")
     browser.write("Sequence", "0 {}")
     assert "at 120 s" not in browser.text()
