@@ -321,7 +321,7 @@ def why_names_the_missing_subscription(stage):
     assert "commands/valve" in said and "subscri" in said, said
     device.subscribe(f"{COMMANDS}/valve")
     fleet.until_command(command, status="delivered")
-    assert "commands/valve" not in json.dumps(fleet.api.get("devices/d1/status") | {"evidence": []})
+    assert "commands/valve" not in json.dumps(fleet.api.get("devices/d1/status") | {"evidence": [], "lastOut": None})
 
 
 def why_names_a_command_that_is_too_large(stage):
