@@ -152,7 +152,9 @@ impl DeviceAlarms {
             changed.extend((series != *before).then_some(series));
         }
         if seen.verdict == AlarmVerdict::Raise && self.get(&seen.key).is_none() {
-            if self.0.len() >= ALARM_KEYS_MAX {
+            // The records of ended alarms never expire, so they must not grow beyond the quota.
+            let has_record = self.0.iter().any(|series| series.alarm.is_none());
+            if self.0.len() >= ALARM_KEYS_MAX || (has_record && !context.has_room) {
                 let ended = self.0.iter().filter(|series| series.alarm.is_none());
                 let oldest =
                     ended.min_by_key(|it| (it.is_cleared_by_hand, it.newest)).ok_or(TooManyAlarmKeys)?;

@@ -43,6 +43,8 @@ pub struct AlarmContext<'a> {
     pub muted_until: Option<Timestamp>,
     /// Whether the catalog has [`Gate::ALARM_KEYS`](crate::domain::catalog::Gate::ALARM_KEYS).
     pub has_keys: bool,
+    /// Whether the stored bytes have room for another key.
+    pub has_room: bool,
 }
 
 /// The settings of an alarm rule that the catalog needs.
@@ -114,7 +116,7 @@ struct KeyMachine<'a> {
 impl KeyMachine<'_> {
     /// Does what a timer would have done by `at`.
     fn follow_clock(&mut self, at: Timestamp) {
-        let AlarmContext { now, running_time, muted_until, has_keys } = *self.context;
+        let AlarmContext { now, running_time, muted_until, has_keys, .. } = *self.context;
         let Some(alarm) = &mut self.series.alarm else { return };
         if let Some(activation) = &alarm.activation {
             if let Some(end) = activation.muted_until.filter(|end| *end <= at && muted_until.is_none()) {

@@ -21,6 +21,7 @@ struct Door {
     alarms: DeviceAlarms,
     muted_until: Option<Timestamp>,
     running_time: RunningTime,
+    is_at_quota: bool,
 }
 
 impl Door {
@@ -41,7 +42,7 @@ impl Door {
     ) -> Result<Vec<(AlarmStepKind, u64)>, TooManyAlarmKeys> {
         let Self { running_time, muted_until, .. } = &*self;
         let context =
-            AlarmContext { now: at(now_s), running_time, muted_until: *muted_until, has_keys: true };
+            AlarmContext { now: at(now_s), running_time, muted_until: *muted_until, has_keys: true, has_room: !self.is_at_quota };
         let Some(effect) = self.alarms.observe(self.rule, seen, &context)? else { return Ok(Vec::new()) };
         self.alarms = effect.alarms;
         Ok(effect.steps.iter().map(|step| (step.kind, step.at.seconds())).collect())
@@ -208,6 +209,17 @@ fn keys_are_separate_and_displace_only_records() {
     );
     assert_eq!(door.keyed("", Exclude), [Cleared; ALARM_KEYS_MAX]);
     assert!(door.alarms.series().is_empty());
+}
+
+/// Keys that were raised and cleared one after another left records far beyond the quota.
+#[test]
+fn without_room_a_new_key_displaces_a_record() {
+    for (is_at_quota, keys) in [(false, 2), (true, 1)] {
+        let mut door = Door { is_at_quota, ..Door::new(0) };
+        door.upload(1, &[(0, Raise), (1, Clear)]);
+        assert_eq!(door.keyed("other", Raise), [Raised]);
+        assert_eq!(door.alarms.series().len(), keys);
+    }
 }
 
 #[test]

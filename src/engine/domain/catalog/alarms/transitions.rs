@@ -9,7 +9,7 @@ use super::alarm_table::AlarmItem;
 use super::rule_alarms::{AlarmRuleHead, RuleAlarms};
 use crate::domain::alarm::event::{AlarmClearReason, AlarmDetails, AlarmEventKind, AlarmNotice};
 use crate::domain::alarm::{
-    Alarm, AlarmContext, AlarmEffect, AlarmKey, AlarmObservation, AlarmSeries, AlarmStep, AlarmStepKind,
+    ALARM_BYTES,    Alarm, AlarmContext, AlarmEffect, AlarmKey, AlarmObservation, AlarmSeries, AlarmStep, AlarmStepKind,
     AlarmVerdict, latest_present,
 };
 use crate::domain::catalog::entity::{Device, Resource};
@@ -81,6 +81,7 @@ impl Catalog {
             running_time: &self.running_time,
             muted_until,
             has_keys: self.has(Gate::ALARM_KEYS),
+            has_room: self.has_room_for_alarms(&rule.space, ALARM_BYTES),
         }
     }
 
