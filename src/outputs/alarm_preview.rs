@@ -53,7 +53,8 @@ struct PreviewedAlarm {
 impl PreviewedAlarm {
     fn observe(&mut self, seen: &AlarmObservation) {
         let running_time = &RunningTime::default();
-        let context = AlarmContext { now: seen.at, running_time, muted_until: None, has_keys: true, has_room: true };
+        let context =
+            AlarmContext { now: seen.at, running_time, muted_until: None, has_keys: true, has_room: true };
         let Ok(effect) = self.alarms.observe(self.rule, seen, &context) else {
             self.error
                 .get_or_insert_with(|| format!("alarm.key: a device has at most {ALARM_KEYS_MAX} keys"));

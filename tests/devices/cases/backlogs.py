@@ -125,7 +125,7 @@ def a_full_output_stops_neither_alarms_nor_replies(stage):
 
     def is_refused():
         before = output_status(red, "event")["waiting"]
-        same(device.verdict_on(os.urandom(PAYLOAD_BYTES), topics["event"]), QUOTA_EXCEEDED)
+        same(device.verdict_on(b"120".ljust(PAYLOAD_BYTES), topics["event"]), QUOTA_EXCEEDED)
         time.sleep(0.5)
         status = output_status(red, "event")
         return status["waitingBytes"] >= MIB and status["waiting"] == before

@@ -41,8 +41,13 @@ impl Door {
         now_s: u64,
     ) -> Result<Vec<(AlarmStepKind, u64)>, TooManyAlarmKeys> {
         let Self { running_time, muted_until, .. } = &*self;
-        let context =
-            AlarmContext { now: at(now_s), running_time, muted_until: *muted_until, has_keys: true, has_room: !self.is_at_quota };
+        let context = AlarmContext {
+            now: at(now_s),
+            running_time,
+            muted_until: *muted_until,
+            has_keys: true,
+            has_room: !self.is_at_quota,
+        };
         let Some(effect) = self.alarms.observe(self.rule, seen, &context)? else { return Ok(Vec::new()) };
         self.alarms = effect.alarms;
         Ok(effect.steps.iter().map(|step| (step.kind, step.at.seconds())).collect())

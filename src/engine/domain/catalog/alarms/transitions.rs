@@ -9,8 +9,8 @@ use super::alarm_table::AlarmItem;
 use super::rule_alarms::{AlarmRuleHead, RuleAlarms};
 use crate::domain::alarm::event::{AlarmClearReason, AlarmDetails, AlarmEventKind, AlarmNotice};
 use crate::domain::alarm::{
-    ALARM_BYTES,    Alarm, AlarmContext, AlarmEffect, AlarmKey, AlarmObservation, AlarmSeries, AlarmStep, AlarmStepKind,
-    AlarmVerdict, latest_present,
+    ALARM_BYTES, Alarm, AlarmContext, AlarmEffect, AlarmKey, AlarmObservation, AlarmSeries, AlarmStep,
+    AlarmStepKind, AlarmVerdict, latest_present,
 };
 use crate::domain::catalog::entity::{Device, Resource};
 use crate::domain::catalog::event::{Event, Outcome};
