@@ -11,7 +11,7 @@ WATCH = """
 const original = window.fetch;
 Object.assign(window, { polls: 0, reading: 0, readAt: 0 });
 window.fetch = async (url, options) => {
-  if (!/^\\/rookery\\/v1\\/(cluster|nodes\\/[^/]+)$/.test(url)) return original(url, options);
+  if (!/^\\/rookery\\/v1\\/(cluster|nodes\\/[^/]+)(\\?|$)/.test(url)) return original(url, options);
   window.reading += 1;
   const answer = await (await original(url, options)).json();
   if (answer.nodes) Object.assign(answer.nodes[0], { state: 'draining', connections: ++window.polls });
