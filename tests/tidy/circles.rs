@@ -20,6 +20,14 @@ const DEPTH: usize = 3;
 /// subject, so the rule applies to the files of all subfolders together.
 const LARGE_FOLDERS: [&str; 2] = ["src/engine/actors/shard", "src/engine/domain/catalog"];
 
+/// Folders that only group files by subject. The rule applies to their files as if they were in the folder above.
+const GROUPS: [&str; 4] = [
+    "src/engine/store/directory",
+    "src/engine/store/handle",
+    "src/engine/store/leader",
+    "src/engine/store/migrations",
+];
+
 type Module = Vec<String>;
 
 /// Imports between sibling modules, each with an example location.
@@ -56,13 +64,18 @@ fn imports(modules: &BTreeMap<Module, &Source>) -> BTreeMap<Module, Imports> {
     for (module, source) in modules {
         for path in source.paths.iter().filter(|path| !path.in_test) {
             let Some(target) = target(modules, module, path) else { continue };
-            if let Some((folder, from, to)) = neighbours(module, &target) {
+            if let Some((folder, from, to)) = neighbours(&ungrouped(module), &ungrouped(&target)) {
                 let folder = folders.entry(folder).or_default();
                 folder.entry((from, to)).or_insert_with(|| (source.path.clone(), path.line));
             }
         }
     }
     folders
+}
+
+fn ungrouped(module: &Module) -> Module {
+    let is_group = |position: usize| GROUPS.contains(&module[..=position].join("/").as_str());
+    module.iter().enumerate().filter(|(position, _)| !is_group(*position)).map(|it| it.1.clone()).collect()
 }
 
 /// The folder in which the rule applies to an import, and the names of both sides within that folder.
