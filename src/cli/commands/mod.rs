@@ -5,7 +5,7 @@
 //! * resources: [`registry`] and [`broker`], which share [`space`]; [`device`], [`credential`], [`rule`], [`export`]
 //!   (data streams), [`message`], [`output`], [`authority`], [`revocation`], [`identity`], [`certificates`];
 //! * device management: [`twin`], [`device_command`], [`device_call`], [`rollout`] with its [`rollout_texts`],
-//!   [`search`], [`alarm`] with [`alarm_change`], [`alarm_mute`], [`alarm_watch`] and [`alarm_preview`];
+//!   [`search`], [`alarm`] with [`alarm_preview`];
 //! * clients: [`presence`] (connection diagnosis), [`logs`], [`session`] with [`session_lookup`], [`group`],
 //!   [`queue`], [`warnings`], [`trace`], [`recent`];
 //! * cluster state: [`health`], which [`status`], [`top`], [`wait`] and [`cluster`] use; [`usage`] (with quotas);
@@ -15,10 +15,7 @@
 
 pub mod admin;
 mod alarm;
-mod alarm_change;
-mod alarm_mute;
 mod alarm_preview;
-mod alarm_watch;
 mod audit;
 mod authority;
 pub mod backup;

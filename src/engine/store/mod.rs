@@ -39,7 +39,8 @@ pub mod wire;
 
 pub use error::{OpenError, StoreError};
 pub use features::Feature;
-pub use handle::alarms::{AlarmRoom, AlarmWatch, AlarmWatchError};
+pub use handle::alarm_feed::{AlarmWatch, AlarmWatchError};
+pub use handle::alarms::AlarmRoom;
 pub use handle::catalog::{CatalogHandle, MutationContext, fresh_id};
 pub use handle::cluster::recover;
 pub use handle::evacuation::Evacuation;

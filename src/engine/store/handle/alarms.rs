@@ -1,13 +1,7 @@
 //! The methods of [`CatalogHandle`] that change and watch alarms.
 
-use std::sync::Arc;
-
-use parking_lot::Mutex;
-use tokio::sync::broadcast;
-use tokio::sync::broadcast::error::RecvError;
-
+use super::alarm_feed::AlarmWatch;
 use super::catalog::{CatalogHandle, unexpected};
-use crate::domain::alarm::event::AlarmNotice;
 use crate::domain::alarm::{AlarmFields, AlarmId, AlarmVerdict};
 use crate::domain::catalog::{
     AlarmBatch, AlarmChange, AlarmFilter, AlarmMuteChange, Catalog, ChangedAlarm, Command, ManualAlarmChange,
@@ -17,58 +11,6 @@ use crate::domain::fairness::UsageLedger;
 use crate::domain::principal::SpaceId;
 use crate::store::error::StoreError;
 use crate::store::features::Feature;
-
-/// How many events the slowest watch may be behind. All watches share them, and one has at most about 2.5 kB.
-const WATCH_EVENTS_MAX: usize = 8192;
-
-/// The events for all watches of this node. There is no channel while nobody watches.
-#[derive(Default)]
-pub(in crate::store) struct AlarmFeed(Mutex<Option<broadcast::Sender<Arc<AlarmNotice>>>>);
-
-impl AlarmFeed {
-    pub(in crate::store) fn send(&self, notice: &Arc<AlarmNotice>) {
-        self.0.lock().take_if(|sender| sender.send(Arc::clone(notice)).is_err());
-    }
-
-    /// Ends all watches, because a snapshot has no events.
-    pub(in crate::store) fn interrupt(&self) {
-        *self.0.lock() = None;
-    }
-
-    fn subscribe(&self) -> AlarmWatch {
-        AlarmWatch(self.0.lock().get_or_insert_with(|| broadcast::Sender::new(WATCH_EVENTS_MAX)).subscribe())
-    }
-}
-
-/// Why a watch would skip events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum AlarmWatchError {
-    #[error("the watch is more than {WATCH_EVENTS_MAX} events behind")]
-    Lagged,
-    #[error("the node has loaded a snapshot, which has no events")]
-    SnapshotLoaded,
-}
-
-/// The events of all alarms, in the order of the log.
-pub struct AlarmWatch(broadcast::Receiver<Arc<AlarmNotice>>);
-
-impl AlarmWatch {
-    /// Waits for the next event. Canceling the call loses none.
-    ///
-    /// # Errors
-    /// [`AlarmWatchError`]. Start a new watch then.
-    pub async fn next(&mut self) -> Result<Arc<AlarmNotice>, AlarmWatchError> {
-        self.0.recv().await.map_err(|error| match error {
-            RecvError::Lagged(_) => AlarmWatchError::Lagged,
-            RecvError::Closed => AlarmWatchError::SnapshotLoaded,
-        })
-    }
-
-    /// Whether all events so far have been read.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 /// Whether the memory of the nodes allows new alarms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

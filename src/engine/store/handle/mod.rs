@@ -1,8 +1,10 @@
 //! The [`catalog`]'s handle, and its methods by subject: [`sessions`], [`fleet`], [`devices`] and their [`activity`],
 //! [`alarms`], [`rollouts`], old [`operations`], the [`cluster`], and the [`evacuation`], [`verification`] and
 //! [`losses`] of partitions. [`waits`] notifies callers of applied changes.
+//! The [`alarm_feed`] does that for watches of alarms.
 
 pub(super) mod activity;
+pub(super) mod alarm_feed;
 pub(super) mod alarms;
 pub mod catalog;
 pub(super) mod cluster;

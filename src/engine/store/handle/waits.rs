@@ -10,7 +10,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::alarms::AlarmFeed;
+use super::alarm_feed::AlarmFeed;
 use crate::domain::catalog::{Catalog, Event, WillKey};
 use crate::domain::device_command::{CommandId, MailboxCommand};
 use crate::domain::stamp::Stamp;

@@ -1,5 +1,9 @@
 //! `rookery alarm list`, and the lookups that all alarm commands share.
 
+mod change;
+mod mute;
+mod watch;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::DynamicMessage;
@@ -12,11 +16,10 @@ use rookery_proto::yandex::cloud::iot::devices::v1::Device;
 use serde_json::{Value as Json, json};
 use tonic::Code;
 
+use self::change::{ACKNOWLEDGE, CLEAR};
 use super::CommandContext;
-use super::alarm_change::{ACKNOWLEDGE, CLEAR};
 use super::listing::Listing;
 use super::output::is_alarm_rule;
-use super::{alarm_mute, alarm_watch};
 use crate::arguments::Format;
 use crate::arguments::alarm::{AlarmCommand, AlarmFilters, ListAlarms};
 use crate::arguments::target::{MaybeRegistry, Reference};
@@ -27,7 +30,7 @@ use crate::output::value::Value;
 use crate::output::{counted, document, note, print_object};
 use crate::resource::{DEVICE, Pages, REGISTRY, typed};
 
-pub(super) const ALARMS: &str = "rookery.devices.v1.AlarmService";
+const ALARMS: &str = "rookery.devices.v1.AlarmService";
 
 /// An older server would ignore the filters, and select all alarms.
 const FILTERS: Feature = Feature::since(FORMAT_12, "--severity, --state and --search");
@@ -46,24 +49,24 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Device IDs by registry ID.
-pub(super) type DevicesByRegistry = BTreeMap<String, BTreeSet<String>>;
+type DevicesByRegistry = BTreeMap<String, BTreeSet<String>>;
 
 impl CommandContext {
     pub async fn alarm(&mut self, command: &AlarmCommand) -> Result<(), CliError> {
         let changed = match command {
             AlarmCommand::List(arguments) => return Box::pin(list(self, arguments)).await,
-            AlarmCommand::Mutes(arguments) => return Box::pin(alarm_mute::list(self, arguments)).await,
+            AlarmCommand::Mutes(arguments) => return Box::pin(mute::list(self, arguments)).await,
             AlarmCommand::Ack(selected) => Box::pin(ACKNOWLEDGE.run(self, selected)).await?,
             AlarmCommand::Clear(selected) => Box::pin(CLEAR.run(self, selected)).await?,
-            AlarmCommand::Mute(arguments) => Box::pin(alarm_mute::mute(self, arguments)).await?,
-            AlarmCommand::Unmute(selected) => Box::pin(alarm_mute::unmute(self, selected)).await?,
+            AlarmCommand::Mute(arguments) => Box::pin(mute::mute(self, arguments)).await?,
+            AlarmCommand::Unmute(selected) => Box::pin(mute::unmute(self, selected)).await?,
         };
         print_object(self.format, &Value::Object(vec![("changed".to_owned(), Value::Number(changed.into()))]))
     }
 }
 
 /// Looks up rules and devices, within the registry that the command names, if any.
-pub(super) struct AlarmLookup<'a> {
+struct AlarmLookup<'a> {
     pub context: &'a mut CommandContext,
     pub registry: Option<String>,
 }
@@ -187,7 +190,7 @@ async fn list(context: &mut CommandContext, arguments: &ListAlarms) -> Result<()
         request["name"] = json!(name);
     }
     if arguments.watch {
-        return alarm_watch::run(context, request, &arguments.filters).await;
+        return watch::run(context, request, &arguments.filters).await;
     }
     lookup.filter(&mut request, &arguments.filters).await?;
     request["include_pending"] = json!(arguments.pending);
@@ -216,21 +219,21 @@ fn note_unlisted(page: &DynamicMessage) -> Result<(), CliError> {
     note_problems(page)
 }
 
-pub(super) fn problem_line(problem: &pb::AlarmProblem) -> String {
+fn problem_line(problem: &pb::AlarmProblem) -> String {
     let pb::AlarmProblem { registry_id, name, kind, message } = problem;
     format!("warning: rule {name} of registry {registry_id} is {kind}: {}", plain_text::one_line(message))
 }
 
-pub(super) fn muted_line(muted: u64) -> String {
+fn muted_line(muted: u64) -> String {
     format!("note: {}; see `rookery alarm list --state muted`", counted(muted, "muted alarm"))
 }
 
-pub(super) fn alarm_pages(request: Json) -> Pages {
+fn alarm_pages(request: Json) -> Pages {
     Pages::of_service(ALARMS, "List", "alarms", request)
 }
 
 /// As text, a device without a name is shown by its ID.
-pub(super) fn with_device_name(message: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+fn with_device_name(message: &DynamicMessage, format: Format) -> Result<Value, CliError> {
     let mut value = Value::facts(message, format.spelling())?;
     if format == Format::Text && value.text("device_name").is_empty() {
         value.replace("device_name", Value::Text(value.text("device_id").to_owned()));
@@ -238,7 +241,7 @@ pub(super) fn with_device_name(message: &DynamicMessage, format: Format) -> Resu
     Ok(value)
 }
 
-pub(super) fn row(alarm: &DynamicMessage, format: Format) -> Result<Value, CliError> {
+fn row(alarm: &DynamicMessage, format: Format) -> Result<Value, CliError> {
     let mut value = with_device_name(alarm, format)?;
     if format != Format::Text {
         value.replace("fields", document::parse(value.text("fields"))?);

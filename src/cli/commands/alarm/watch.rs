@@ -13,11 +13,11 @@ use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use super::CommandContext;
-use super::alarm::{ALARMS, muted_line, problem_line, row};
+use super::{ALARMS, muted_line, problem_line, row};
 use crate::arguments::Format;
 use crate::arguments::alarm::AlarmFilters;
 use crate::client::{AnswerStream, is_retryable};
+use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::table::seconds;
 use crate::output::{json, note, write_bytes, yaml};

@@ -7,10 +7,10 @@ use rookery_engine::domain::alarm::ALARM_DEVICES_MAX;
 use rookery_proto::rookery::devices::v1 as pb;
 use serde_json::{Value as Json, json};
 
-use super::CommandContext;
-use super::alarm::{ALARMS, AlarmLookup, DevicesByRegistry, alarm_pages};
+use super::{ALARMS, AlarmLookup, DevicesByRegistry, alarm_pages};
 use crate::arguments::alarm::SelectedAlarms;
 use crate::client::Client;
+use crate::commands::CommandContext;
 use crate::error::CliError;
 use crate::output::{counted, note};
 use crate::resource::{Pages, typed};
