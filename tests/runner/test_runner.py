@@ -226,7 +226,8 @@ class Guarantees(unittest.TestCase):
             suite, path = test.split()
             *modules, name = (it for it in path.split("::") if it != "tests")
             folder = ROOT / ("src/engine" if suite == "engine-lib" else f"tests/{suite}")
-            files = [folder.joinpath(*modules).with_suffix(".rs"), folder / f"cases/{modules[-1]}.py"]
+            module = folder.joinpath(*modules)
+            files = [module.with_suffix(".rs"), module / "mod.rs", folder / f"cases/{modules[-1]}.py"]
             source = "".join(it.read_text() for it in files if it.exists())
             self.assertTrue(re.search(rf"\b(fn|def) {name}\(", source), test)
 

@@ -30,7 +30,7 @@ const SLEEP_IS_THE_ATTACK: [&str; 2] =
     ["cluster/tests/replication/crash.rs", "cluster/src/node/tests/testbed.rs"];
 
 /// The clock of a simulation is paused: a sleep moves the simulated time, and takes no real time.
-const SIMULATED_CLOCK: &str = "/simulation";
+const SIMULATED_CLOCK: &str = "simulation";
 
 #[test]
 fn files_are_short() {

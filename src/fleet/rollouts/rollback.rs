@@ -59,7 +59,7 @@ impl<'a> Reversal<'a> {
         Some(Self { family, plan, common_patch, rivals })
     }
 
-    /// `None` if no member has changed the device. A retry sees the bad values as previous, so the oldest change counts.
+    /// `None` if no member has changed the device. A retry sees the bad values as previous, so the oldest one counts.
     pub fn changed(&self, seen: DeviceInView<'_>) -> Option<ChangedDevice<'a>> {
         let changes = self.family.iter().filter_map(|&member| {
             let record = record_in(member, seen).filter(|it| it.start_index > 0)?;

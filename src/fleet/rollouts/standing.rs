@@ -58,7 +58,7 @@ fn status_in(rollout: &Rollout, seen: DeviceInView<'_>) -> Option<RolloutStatus>
     rollout.record_of(&seen.device.id, seen.device.created_at).map(|record| record.status)
 }
 
-/// A failure is history once a newer rollout, such as a retry or a rollback, has succeeded on the same part or subtopic.
+/// A failure is history once a newer rollout, such as a retry or rollback, has succeeded on the same part or subtopic.
 fn is_open_failure(
     status: RolloutStatus,
     rollout: &Rollout,

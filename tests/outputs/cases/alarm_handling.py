@@ -10,7 +10,18 @@ from plant import DEVICES, OUTPUTS, REGISTRY
 from receiver import Receiver
 from stage import HOST, same, until
 
-from cases.alarms import ACKNOWLEDGED, NO_COUNTS, OFF, ON, PENDING, RAISED, RULES, Site, rule, seconds
+from cases.alarms import (
+    ACKNOWLEDGED,
+    NO_COUNTS,
+    OFF,
+    ON,
+    PENDING,
+    RAISED,
+    RULES,
+    Site,
+    rule,
+    seconds,
+)
 from cases.gateway_recipes import blocks_of
 from cases.upgrade import HOLD_FORMAT
 

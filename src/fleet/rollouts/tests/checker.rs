@@ -38,7 +38,7 @@ pub enum Property {
     History,
     /// The open waves bound the number of devices that have received the change, whatever became of them.
     WaveBound,
-    /// A rollout that selects the changed devices reaches every device that has received the change and was not removed.
+    /// A rollout that selects the changed devices reaches each one that has received the change and was not removed.
     Rollback,
     /// With all devices online, every change finishes.
     Finishes,

@@ -62,6 +62,8 @@ async fn unread_acknowledgements_stop_the_credit_until_reading_ahead_no_longer_p
     let sites = node.clients(10);
     sites.chunks(1).for_each(|site| node.broadcast(site, 400_000));
     node.turn();
+    // A client whose socket is full would not be read ahead.
+    sites.iter().for_each(|(_, link)| link.write_blocked.set(false));
     node.measure(80).await;
     let mut read_bytes = [0; 10];
     let mut read_all = || {

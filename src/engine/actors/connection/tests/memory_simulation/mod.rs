@@ -23,8 +23,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::client::Series;
 use self::load::{Load, RunningLoad, Shape};
 use self::node::{LIMIT_BYTES, STEPS_PER_SECOND, SharedClient, SimulatedNode, Tenant};
-use super::publish;
-use crate::mqtt::qos::QoS;
+use super::*;
 
 const RUN_STEPS_MAX: u32 = 300 * STEPS_PER_SECOND;
 

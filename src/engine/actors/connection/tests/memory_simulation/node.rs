@@ -7,8 +7,8 @@ use std::time::Duration;
 use actix_rt::{System, SystemRunner};
 use futures::FutureExt as _;
 
-use super::super::*;
 use super::client::{Client, Series, Socket, uncounted};
+use super::*;
 use crate::actors::address::slot::LocalSlot;
 use crate::actors::memory_control::{NodeScan, StorageWork};
 use crate::domain::memory::MemoryUse;
