@@ -88,7 +88,8 @@ def twin_set_overrides_a_rollout(stage):
     fixed, partly, agreeing, pinned, later, _untouched = fleet.pumps
     fleet.patch({"version": "1", "url": "a"}, pinned, part=PART)
     fleet.report({"version": "2"}, later, PART)
-    where = f'{PUMPS} && part("firmware").?state.version.orValue("") != "2"'
+    # `agreeing` may report its own config before the rollout has selected it.
+    where = f'{PUMPS} && (device.id == "{agreeing}" || part("firmware").?state.version.orValue("") != "2")'
     fleet.start("spring", firmware("2", where=where, config={"version": "2", "url": "b"}, waves=["100%"], done_when='part("firmware").state.version == "2"'))
     fleet.api.refused(ABORTED, "PATCH", f"devices/{agreeing}/twin", {"part": PART, "config": {"version": "3"}, "ifVersion": 1})
     # `later` matches only once it runs the hotfix, and d1 never does.
