@@ -339,7 +339,7 @@ def pages_show_the_servers_figures(it):
     browser.says("custom")
     until(lambda: it.call("GET", "routes?entityId=meter&topic=dt/meter")["targets"], "the view")
     meter.publish("dt/meter", [""], retain=True)
-    browser.says("No stored state")
+    browser.wait(lambda: "custom" not in browser.text().partition("Recent messages")[0], "end of the last value")
     visit(browser, "routes?space=figures&topic=$registries/figures/state")
     browser.says("Recipients: 0")
 

@@ -8,7 +8,7 @@ use super::*;
 use crate::input::crl::CRL_FILE_BYTES_MAX;
 
 const ECDSA_WITH_SHA_256: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
-const ECDSA_WITH_SHA_512: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 4];
+const ECDSA_WITH_SHA_224: [u8; 8] = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 1];
 /// The last arcs of extensions below 2.5.29.
 const CRL_NUMBER: u8 = 20;
 const REASON: u8 = 21;
@@ -148,7 +148,7 @@ fn errors_name_both_issuers() {
     assert_eq!(error([signed(&own, &[], &[]), signed(&other, &[], &[])].concat()), expected);
     assert!(error(signed(&namesake, &[], &[])).ends_with(r#""CN=factory" with another signature)"#));
     assert!(
-        error(signed_as(&ECDSA_WITH_SHA_512, &own, &[], &[])).ends_with("algorithm 1.2.840.10045.4.3.4)")
+        error(signed_as(&ECDSA_WITH_SHA_224, &own, &[], &[])).ends_with("algorithm 1.2.840.10045.4.3.1)")
     );
     assert_eq!(lists(&own, own.der()), Err(CrlError::Certificate));
 }
@@ -196,7 +196,7 @@ fn key_identifiers_decide_only_if_the_signature_cannot_be_verified() {
         };
         assert_eq!(issuers(&bytes), [Some(true), Some(false)]);
         while let Some(start) = bytes.windows(8).position(|it| it == ECDSA_WITH_SHA_256) {
-            bytes[start..start + 8].copy_from_slice(&ECDSA_WITH_SHA_512);
+            bytes[start..start + 8].copy_from_slice(&ECDSA_WITH_SHA_224);
         }
         assert_eq!(issuers(&bytes), expected);
     }

@@ -56,7 +56,8 @@ fn a_folder_gains_nothing_by_having_more_registries() {
         chatter(&mut fleet, &mut node, (registry, 1500, 100), MESSAGES_MAX);
     }
     let [of_many, of_one] = ["a1.0", "b1.0"].map(|device| listed(&fleet, &node, device).0.len());
-    assert_eq!([of_many, of_one], [4, 17]);
+    // A quarter of the share, rounded down to a cap that is a power of two.
+    assert_eq!([of_many, of_one], [2, 17]);
 }
 
 #[test]
