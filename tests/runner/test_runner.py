@@ -224,7 +224,7 @@ class Guarantees(unittest.TestCase):
     def test_each_listed_test_exists(self):
         for test in {it for tests in self.tests.values() for it in tests}:
             suite, path = test.split()
-            *modules, name = (it for it in path.split("::") if it != "tests")
+            *modules, name = re.sub(r"::tests(?=::\w+$)", "", path).split("::")
             folder = ROOT / ("src/engine" if suite == "engine-lib" else f"tests/{suite}")
             module = folder.joinpath(*modules)
             files = [module.with_suffix(".rs"), module / "mod.rs", folder / f"cases/{modules[-1]}.py"]
