@@ -31,7 +31,16 @@ impl Catalog {
     /// `generated`. A deleted device stands for its credentials.
     pub fn deletions(&self, put: &Put, found: &Revivals, generated: &[String]) -> Deletions {
         let Some(subject) = self.subject_of(put) else { return Deletions::new() };
-        if *found == Revivals::default() && !self.tombstones.has_any_in(subject.folder) {
+        // `found` misses a deleted hash whose name was used again and pruned.
+        let may_add_deleted_hash = || {
+            let held = self.passwords_of(&subject.owner).unwrap_or_default();
+            put.credentials.passwords.iter().any(|new| held.iter().all(|it| it.id != new.id))
+                && !self.removals_of(&subject).is_empty()
+        };
+        if *found == Revivals::default()
+            && !self.tombstones.has_any_in(subject.folder)
+            && !may_add_deleted_hash()
+        {
             return Deletions::new();
         }
         let deleted_at =

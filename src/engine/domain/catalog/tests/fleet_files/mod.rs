@@ -376,6 +376,22 @@ fn a_deletion_holds_a_month_after_a_reverted_prune() {
     assert!(!model.cluster.values().contains_key(&(4, "")));
 }
 
+#[test]
+fn an_old_export_does_not_restore_a_deleted_password_whose_name_was_pruned_since() {
+    let password = (4, "password p");
+    let mut model = Model::new(false, &[(password, Some("1"))]);
+    for step in [
+        Step::Outside((password, None)),
+        Step::Outside((password, Some("1"))),
+        Step::Edit((password, None)),
+        Step::Apply { file: 1, prunes: true, race: None, stop: None },
+        Step::Apply { file: 2, prunes: false, race: None, stop: None },
+    ] {
+        model.step(&step);
+    }
+    assert!(!model.cluster.values().contains_key(&password));
+}
+
 proptest! {
     /// `apply` could not tell a change of the file from a change of the cluster. It undid revocations, and a revert
     /// left rules and passwords in force.
