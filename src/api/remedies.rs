@@ -131,7 +131,8 @@ pub fn outlook(catalog: &Catalog, client: &RefusedClient, language: Language) ->
     })
 }
 
-/// Why a client would be rejected after `owner` got the certificate. `None` also if it cannot get the certificate.
+/// Why a client would be rejected after `owner` got the certificate. Returns `None` if the client would be admitted,
+/// or if the certificate cannot be added.
 pub fn obstacle_after_adding(
     catalog: &Catalog,
     owner: &Principal,
