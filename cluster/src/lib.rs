@@ -70,6 +70,7 @@ pub use interface::options::{
 pub use interface::peer::{BoxFuture, ClusterMember, LinkSource, MemberRole, NoPeers, PeerService};
 pub use interface::replica::{NodeChange, Replica, RestoreError, SnapshotView};
 pub use interface::status::{NodeState, NodeStatus, SnapshotProgress};
+pub use interface::stream_threads::StreamThreads;
 pub use link::{LinkLoad, LinkStatistics, Links};
 pub use liveness::{Liveness, NodeLiveness};
 pub use membership::foreign_clusters::{ForeignClusters, foreign_clusters_of};

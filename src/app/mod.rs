@@ -174,6 +174,8 @@ pub struct RunningNode {
     arbiters: Vec<Arbiter>,
     /// Raft, storage, the API and operations.
     service: Threads,
+    /// Links and frames between nodes.
+    streams: Vec<Threads>,
     /// Accepts and TLS handshakes.
     acceptor: Threads,
 }
@@ -212,7 +214,10 @@ pub async fn start(
 
     let peer_options = peers::options(config, veto, &service)?;
     preflight::check(config, origin.is_member)?;
+    let streams =
+        Threads::start_separate("streams", peer_options.as_ref().map_or(0, |_| (cores / 2).clamp(1, 4)))?;
     let mut options = store_options(config, release, &origin, peer_options);
+    options.node.stream_threads = streams.iter().map(|thread| thread.handle().clone()).collect();
     options.node.rejoin_advice = rejoin.as_ref().filter(|it| it.is_waiting).map(PendingRejoin::way_back);
     let opening = store::open(options, Arc::new(observer), effects, Arc::<Peers>::clone(&peers));
     let opened = on(&service, "storage task", opening).await?;
@@ -285,6 +290,7 @@ pub async fn start(
         time,
         arbiters,
         service,
+        streams,
         acceptor,
     })
 }

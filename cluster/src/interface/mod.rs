@@ -5,7 +5,7 @@
 //! at a [`barrier`] until they are complete on all nodes. The node reports through [`status`], [`events`] and
 //! [`error`]. [`formats`] defines data format versions, [`disk_space`] measures free space, [`health`] detects slow
 //! disks, and [`group_commit`] batches commands.
-//! [`node_names`] lets log lines call nodes by name.
+//! [`node_names`] lets log lines call nodes by name. The application can lend [`stream_threads`] to the node.
 
 pub mod barrier;
 pub mod disk_space;
@@ -21,4 +21,5 @@ pub mod options;
 pub mod peer;
 pub mod replica;
 pub mod status;
+pub mod stream_threads;
 pub(crate) mod system_clock;

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 use crate::interface::disk_space::{DiskProbe, StatvfsProbe};
 use crate::interface::formats::Release;
 use crate::interface::group_commit::COMMIT_INTERVAL;
+use crate::interface::stream_threads::StreamThreads;
 
 pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_hours(24);
 
@@ -38,6 +39,8 @@ pub struct NodeOptions {
     pub release: Release,
     /// Peer networking settings. Default `None`: a standalone node.
     pub peers: Option<PeerOptions>,
+    /// The threads for links and incoming frames.
+    pub stream_threads: StreamThreads,
     /// How long deferrable commands may wait for a group commit. Default [`COMMIT_INTERVAL`].
     pub commit_interval: Duration,
     /// The pause between two verifications of the partitions' files and of the newest snapshot. Default one day.
@@ -211,6 +214,7 @@ impl NodeOptions {
             removal_loss: Arc::new(|_, _| None),
             release: Release::default(),
             peers: None,
+            stream_threads: StreamThreads::default(),
             commit_interval: COMMIT_INTERVAL,
             scrub_interval: SCRUB_INTERVAL,
             queue_commands_max: 200_000,

@@ -42,6 +42,7 @@ use crate::interface::formats::{Release, WrittenFormat};
 use crate::interface::lease::now_ns;
 use crate::interface::node_names::node_name;
 use crate::interface::peer::PeerService;
+use crate::interface::stream_threads::StreamThreads;
 use crate::transport::Channels;
 pub(crate) use receiver::LinkService;
 use table::{EpochTable, PeerList};
@@ -92,6 +93,8 @@ pub(crate) struct LinkContext {
     effects: Arc<Effects>,
     barrier: Barrier,
     service: Arc<dyn PeerService>,
+    threads: StreamThreads,
+    /// The node's runtime.
     runtime: Handle,
 }
 
@@ -111,6 +114,8 @@ pub(crate) struct LinkDependencies {
     pub(crate) barrier: Barrier,
     /// The application's handler for chunks and acknowledgements.
     pub(crate) service: Arc<dyn PeerService>,
+    /// Where the sender tasks run.
+    pub(crate) threads: StreamThreads,
 }
 
 /// The backlog to one node.
@@ -204,11 +209,13 @@ impl Links {
         self.inner.peers.all().iter().filter(is_unreachable).map(|peer| peer.node_id).collect()
     }
 
-    /// Starts the sender tasks on the current runtime. Call once, when the node has its identity.
+    /// Starts the sender tasks. Call once, when the node has its identity.
     pub(crate) fn start(&self, dependencies: LinkDependencies) {
-        let LinkDependencies { own_id, release, format, channels, effects, barrier, service } = dependencies;
+        let LinkDependencies { own_id, release, format, channels, effects, barrier, service, threads } =
+            dependencies;
         let runtime = Handle::current();
-        let context = LinkContext { own_id, release, format, channels, effects, barrier, service, runtime };
+        let context =
+            LinkContext { own_id, release, format, channels, effects, barrier, service, threads, runtime };
         let mut changing = self.inner.changing.lock();
         if self.inner.context.set(Arc::new(context)).is_err() {
             tracing::error!("the links of this node were started twice");
@@ -262,7 +269,8 @@ impl Links {
             changing.tasks.entry(*node_id).or_insert_with(|| {
                 let peer = self.inner.peers.get_or_add(*node_id);
                 let sending = task::essential("link sender", sender::run(Arc::clone(context), peer));
-                context.runtime.spawn(sending.boxed()).abort_handle()
+                let runtime = context.threads.outgoing(*node_id).unwrap_or(&context.runtime);
+                runtime.spawn(sending.boxed()).abort_handle()
             });
         }
         for peer in self.inner.peers.all() {

@@ -66,7 +66,14 @@ impl Peer {
         let introducer = Introducer::new(secret(secret_text), me);
         let routes = Services::default().with(introducer.service());
         let admission = Arc::new(PeerAdmission::default());
-        let server = PeerServer::start(listener, tls::unknown_server().unwrap(), admission, routes).unwrap();
+        let server = PeerServer::start(
+            listener,
+            tls::unknown_server().unwrap(),
+            admission,
+            routes,
+            crate::StreamThreads::default(),
+        )
+        .unwrap();
         let dialer = Dialer::new(None, secret(secret_text));
         Peer { introducer, dialer, address, dir: tempfile::tempdir().unwrap(), _server: server }
     }

@@ -42,8 +42,14 @@ pub(crate) fn serve_peers(
     let tls = credentials.map_or_else(pki::tls::unknown_server, pki::tls::member_server);
     let tls = tls.map_err(unusable(shared))?;
     let routes = tasks::services(shared);
-    PeerServer::start(listener, tls, Arc::clone(&shared.admission), routes)
-        .map_err(|error| ClusterStartError::Peers { reason: error.to_string() })
+    PeerServer::start(
+        listener,
+        tls,
+        Arc::clone(&shared.admission),
+        routes,
+        shared.options.stream_threads.clone(),
+    )
+    .map_err(|error| ClusterStartError::Peers { reason: error.to_string() })
 }
 
 /// A node whose files are open except for the log.
@@ -236,6 +242,7 @@ fn start_links(shared: &SharedNode, node_id: u64) {
         effects: Arc::clone(&shared.machine.applied().effects),
         barrier: shared.machine.applied().barrier.clone(),
         service: Arc::clone(&shared.service),
+        threads: shared.options.stream_threads.clone(),
     });
 }
 

@@ -7,8 +7,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{
-    AlertDescription, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-    version,
+    AlertDescription, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, ServerConnection,
+    SignatureScheme, version,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -30,7 +30,7 @@ pub(crate) fn member_server(credentials: &PeerCredentials) -> Result<ServerTls, 
     let mut config = rookery_tls::peer_server()
         .with_client_cert_verifier(verifier)
         .with_single_cert(vec![credentials.certificate().clone()], credentials.key()?)?;
-    config.alpn_protocols = protocols();
+    config.alpn_protocols = stream_protocols();
     Ok(Arc::new(config))
 }
 
@@ -56,6 +56,18 @@ pub(crate) fn member_client(credentials: &PeerCredentials) -> Result<Arc<ClientC
     Ok(Arc::new(config))
 }
 
+/// The same configuration for a connection that carries a link or frames.
+pub(crate) fn stream_client(member: &ClientConfig) -> Arc<ClientConfig> {
+    let mut config = member.clone();
+    config.alpn_protocols = stream_protocols();
+    Arc::new(config)
+}
+
+/// Whether the caller has used [`stream_client`].
+pub(crate) fn carries_stream(connection: &ServerConnection) -> bool {
+    connection.alpn_protocol() == Some(stream_protocol())
+}
+
 /// The client configuration for an introduction (the join handshake). It presents no certificate and accepts any,
 /// because the nodes authenticate with proofs that are bound to the TLS session.
 pub(crate) fn introduction_client() -> Result<Arc<ClientConfig>, PeerPkiError> {
@@ -72,6 +84,15 @@ pub(crate) fn introduction_client() -> Result<Arc<ClientConfig>, PeerPkiError> {
 fn protocols() -> Vec<Vec<u8>> {
     let name: &[u8] = if rookery_thresholds::are_tiny() { b"h2-tiny-thresholds" } else { b"h2" };
     vec![name.to_vec()]
+}
+
+/// Also HTTP/2. The name lets the listener choose a thread before the first request.
+fn stream_protocol() -> &'static [u8] {
+    if rookery_thresholds::are_tiny() { b"h2-stream-tiny-thresholds" } else { b"h2-stream" }
+}
+
+fn stream_protocols() -> Vec<Vec<u8>> {
+    [vec![stream_protocol().to_vec()], protocols()].concat()
 }
 
 /// On a node with tiny thresholds, logs the first handshake that failed because the peer has normal ones.

@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 use super::dial::{DialTarget, dial, lazy_channel};
 use super::origins::Origins;
 use crate::pki::name::server_name;
+use crate::pki::tls::stream_client;
 
 /// A channel's traffic class. Each class has its own connection, so bulk traffic never delays a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -144,12 +145,13 @@ impl Channels {
         self.inner.state.lock().kept.insert((node_id, purpose), channel);
     }
 
-    /// A channel to a member with a dedicated connection that ends with the channel.
+    /// A channel to a member for one long stream, with a dedicated connection that ends with the channel.
     ///
     /// # Errors
     /// See [`ChannelError`].
     pub(crate) fn fresh_channel(&self, node_id: u64) -> Result<Channel, ChannelError> {
-        Ok(lazy_channel(self.target(&self.inner.state.lock(), node_id)?))
+        let target = self.target(&self.inner.state.lock(), node_id)?;
+        Ok(lazy_channel(DialTarget { tls: stream_client(&target.tls), ..target }))
     }
 
     /// A dedicated channel to a node at exactly this address. It works before the members' addresses are set.

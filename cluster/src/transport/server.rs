@@ -9,12 +9,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use rookery_background::task;
 use rookery_proto::Services;
 use rookery_proto::transport::{self, Connection, ConnectionInfo, HttpService};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
@@ -27,7 +29,8 @@ use super::arrivals::ReceivedBytes;
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
-use crate::pki::tls::{ServerTls, log_threshold_mismatch};
+use crate::interface::stream_threads::StreamThreads;
+use crate::pki::tls::{ServerTls, carries_stream, log_threshold_mismatch};
 use crate::pki::{PeerIdentity, session_binding};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,11 +54,11 @@ pub(crate) struct PeerServer {
     tls: Arc<RwLock<ServerTls>>,
     admission: Arc<PeerAdmission>,
     address: SocketAddr,
-    tasks: [JoinHandle<()>; 2],
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl PeerServer {
-    /// Serves `services` on `listener`.
+    /// Serves `services` on `listener`: the members' streams on `threads`, and all else on the current runtime.
     ///
     /// # Errors
     /// If the listener cannot be registered with the runtime.
@@ -64,33 +67,35 @@ impl PeerServer {
         tls: ServerTls,
         admission: Arc<PeerAdmission>,
         services: Services,
+        threads: StreamThreads,
     ) -> io::Result<PeerServer> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let address = listener.local_addr()?;
         let tls = Arc::new(RwLock::new(tls));
-        let (accepted, incoming) = mpsc::channel(1);
+        let service = HttpService::new(services);
+        let mut tasks = Vec::new();
+        let mut serve_on = |runtime: &Handle| {
+            let (accepted, incoming) = mpsc::channel(1);
+            tasks.push(
+                runtime.spawn(task::essential("peer server", serve(service.clone(), incoming)).boxed()),
+            );
+            accepted
+        };
         let acceptor = Acceptor {
             tls: Arc::clone(&tls),
             admission: Arc::clone(&admission),
-            accepted,
+            accepted: serve_on(&Handle::current()),
+            accepted_streams: threads.runtimes().iter().map(serve_on).collect(),
+            threads,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             members: Arc::new(Semaphore::new(MEMBER_CONNECTIONS_MAX)),
             unknown: Arc::new(Semaphore::new(UNKNOWN_CONNECTIONS_MAX)),
         };
-        let server = Server::builder()
-            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_frame_size(FRAME_BYTES_MAX)
-            .max_concurrent_streams(CALLS_MAX);
-        let incoming = Box::pin(ReceiverStream::new(incoming));
-        let serving = transport::serve(server, HttpService::new(services), incoming, pending().boxed());
-        let serving = tokio::spawn(task::essential("peer server", serving).boxed());
-        let accepting =
-            tokio::spawn(task::essential("peer listener", accept(listener, Arc::new(acceptor))).boxed());
-        Ok(PeerServer { tls, admission, address, tasks: [accepting, serving] })
+        tasks.push(tokio::spawn(
+            task::essential("peer listener", accept(listener, Arc::new(acceptor))).boxed(),
+        ));
+        Ok(PeerServer { tls, admission, address, tasks })
     }
 
     /// Replaces the TLS configuration for new connections.
@@ -110,10 +115,27 @@ impl Drop for PeerServer {
     }
 }
 
+fn serve(
+    service: HttpService,
+    incoming: mpsc::Receiver<Connection>,
+) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
+        .max_concurrent_streams(CALLS_MAX);
+    transport::serve(server, service, Box::pin(ReceiverStream::new(incoming)), pending().boxed())
+}
+
 struct Acceptor {
     tls: Arc<RwLock<ServerTls>>,
     admission: Arc<PeerAdmission>,
     accepted: mpsc::Sender<Connection>,
+    /// One server for each of `threads`.
+    accepted_streams: Vec<mpsc::Sender<Connection>>,
+    threads: StreamThreads,
     handshakes: Arc<Semaphore>,
     members: Arc<Semaphore>,
     unknown: Arc<Semaphore>,
@@ -141,18 +163,23 @@ async fn greet(acceptor: Arc<Acceptor>, stream: TcpStream, remote: SocketAddr, s
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream, remote)).await;
     match handshake.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
         // Sending fails only during shutdown.
-        Ok(stream) => drop(acceptor.accepted.send(stream).await),
+        Ok((stream, server)) => drop(server.send(stream).await),
         Err(error) => tracing::debug!(%remote, %error, "rejected a peer connection"),
     }
     drop(slot);
 }
 
 impl Acceptor {
-    async fn handshake(&self, stream: TcpStream, remote: SocketAddr) -> io::Result<Connection> {
+    /// Returns the connection, and the server to which it belongs.
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+    ) -> io::Result<(Connection, &mpsc::Sender<Connection>)> {
         super::configure(&stream)?;
         let tls = self.tls.read().clone();
         let stream = BufReader::with_capacity(READ_BYTES, stream);
-        let stream = TlsAcceptor::from(tls).accept(stream).await.inspect_err(log_threshold_mismatch)?;
+        let mut stream = TlsAcceptor::from(tls).accept(stream).await.inspect_err(log_threshold_mismatch)?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let identity = certificate.map(PeerIdentity::of_certificate).transpose().map_err(io::Error::other)?;
         let slots = if identity.is_some() { &self.members } else { &self.unknown };
@@ -166,11 +193,19 @@ impl Acceptor {
             // Ends on the timeout or on refusal.
             let _over = tokio::time::timeout(lifetime, refused).await;
         });
+        let streaming_member = identity.as_ref().filter(|_| carries_stream(stream.get_ref().1));
+        let server = match streaming_member.and_then(|member| self.threads.incoming(member.node_id)) {
+            Some(position) => {
+                self.threads.adopt(position, stream.get_mut().0.get_mut())?;
+                &self.accepted_streams[position]
+            }
+            None => &self.accepted,
+        };
         let binding = session_binding(stream.get_ref().1).map_err(io::Error::other)?;
         let (admission, received) = (Arc::clone(&self.admission), ReceivedBytes::default());
         let info = PeerInfo { identity, binding, remote, admission, received: received.clone() };
         let stream = PeerStream { stream, refused, received, _slot: slot };
-        Ok(Connection::new(stream, remote, ConnectionInfo::new(info)))
+        Ok((Connection::new(stream, remote, ConnectionInfo::new(info)), server))
     }
 }
 

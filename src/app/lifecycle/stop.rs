@@ -134,7 +134,7 @@ impl RunningNode {
             self.arbiters.into_iter().for_each(|arbiter| drop(arbiter.join()));
         };
         let _ = tokio::task::spawn_blocking(join).await;
-        drop((self.acceptor, self.service));
+        drop((self.acceptor, self.streams, self.service));
         clean
     }
 }

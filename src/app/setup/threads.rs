@@ -22,6 +22,11 @@ impl Threads {
         Self::build(&mut Builder::new_multi_thread(), name, count)
     }
 
+    /// Starts `count` runtimes of one thread each.
+    pub fn start_separate(name: &'static str, count: usize) -> Result<Vec<Self>, NodeStartError> {
+        (0..count).map(|_| Self::start(name, 1)).collect()
+    }
+
     /// As [`start`](Self::start), for work that should yield the CPU to established connections and replication.
     pub fn start_with_low_priority(name: &'static str, count: usize) -> Result<Self, NodeStartError> {
         let lower_priority = || {

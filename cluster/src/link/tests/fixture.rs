@@ -15,6 +15,7 @@ use crate::interface::barrier::Barrier;
 use crate::interface::effects::Effects;
 use crate::interface::formats::{Release, WrittenFormat};
 use crate::interface::peer::{BoxFuture, LinkSource, PeerService};
+use crate::interface::stream_threads::StreamThreads;
 use crate::link::{LinkDependencies, Links};
 use crate::pki::tls::{member_client, member_server};
 use crate::pki::{ClusterAuthority, NodeKey, PeerCredentials, PeerIdentity};
@@ -133,6 +134,7 @@ impl TestNode {
     pub(super) fn start_with(id: u8, recorder: Arc<Recorder>, service: Arc<dyn PeerService>) -> TestNode {
         let (links, effects, barrier, channels) =
             (Links::default(), Effects::new(), Barrier::default(), channels(id));
+        let threads = StreamThreads::from_iter([tokio::runtime::Handle::current()]);
         links.start(LinkDependencies {
             own_id: u64::from(id),
             release: Release::default(),
@@ -141,13 +143,15 @@ impl TestNode {
             effects: Arc::clone(&effects),
             barrier: barrier.clone(),
             service,
+            threads: threads.clone(),
         });
         let admission = Arc::new(PeerAdmission::default());
         admission.set_cluster(CLUSTER);
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let tls = member_server(&credentials(id)).unwrap();
         let server =
-            PeerServer::start(listener, tls, admission, Services::default().with(links.service())).unwrap();
+            PeerServer::start(listener, tls, admission, Services::default().with(links.service()), threads)
+                .unwrap();
         let address = server.address();
         TestNode {
             id: u64::from(id),
