@@ -93,7 +93,7 @@ pub struct QueuesArguments {
     /// A local scratch database that needs no password, for the output of the part `ordinary`.
     #[arg(long, value_name = "URL")]
     pub postgres: Option<String>,
-    /// Another build of Rookery, for the parts `ordinary` and `idle`.
+    /// Another build of Rookery, for the parts `ordinary`, `latency` and `idle`.
     #[arg(long, value_name = "NAME=PROGRAM", value_parser = baseline)]
     pub baseline: Option<Kind>,
     /// Parts to run; by default all.
@@ -105,6 +105,9 @@ pub struct QueuesArguments {
     /// The measured window, in seconds.
     #[arg(long, default_value_t = 3.0)]
     pub measure: f64,
+    /// Messages per second in the part `latency`. Put the highest last, because a broker may not recover from it.
+    #[arg(long, value_delimiter = ',', default_value = "100,200,500,1000")]
+    pub rates: Vec<u32>,
     /// Sleeping sessions.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(SESSIONS_MAX)))]
     pub sessions: u32,

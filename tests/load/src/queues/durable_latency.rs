@@ -18,9 +18,6 @@ use crate::run::Durations;
 use crate::scenario::Scenario;
 use crate::suite::run_on;
 
-/// The group commit begins to delay random arrivals at about the lowest rate.
-const RATES: [u32; 4] = [100, 200, 1000, 5000];
-
 /// A broker with one setting, and its reports by rate.
 struct Contender {
     name: String,
@@ -36,14 +33,15 @@ impl Contender {
         Self { name, kind, commit_interval_ms, reports: BTreeMap::new() }
     }
 
-    fn run_round(&mut self, measure_s: f64) -> anyhow::Result<()> {
+    fn run_round(&mut self, arguments: &QueuesArguments) -> anyhow::Result<()> {
         let scenario = Scenario { commit_interval_ms: self.commit_interval_ms, ..named(SESSION)? };
         let broker = Broker::start(&self.kind, &scenario, None)?;
-        if let Kind::Rookery(program) = &self.kind {
+        if let Kind::Rookery(program) | Kind::Baseline { program, .. } = &self.kind {
             broker.await_spread(program)?;
         }
-        let durations = Durations { warmup_s: 2.0, measure_s, drain_s: 10.0, open_s: 60.0 };
-        for rate in RATES {
+        let durations =
+            Durations { warmup_s: 2.0, measure_s: arguments.measure, drain_s: 10.0, open_s: 60.0 };
+        for &rate in &arguments.rates {
             let paced = Scenario { rate_per_s: Some(rate.into()), random_arrivals: true, ..scenario.clone() };
             let report = run_on(&broker, &paced, durations, 1)?;
             eprint!("[{} at {rate}/s] {}", self.name, report.text());
@@ -62,9 +60,10 @@ pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow:
     let mut own = [None, Some(0)].map(|ms| Contender::new(Kind::Rookery(arguments.rookery.clone()), ms));
     let peers = [arguments.nats.clone().map(Kind::Nats), arguments.rabbitmq.clone().map(Kind::RabbitMq)];
     let mut peers: Vec<_> = peers.into_iter().flatten().map(|kind| Contender::new(kind, None)).collect();
+    let mut baseline = arguments.baseline.clone().map(|kind| Contender::new(kind, None));
     for round in 1..=arguments.repeats {
-        for contender in own.iter_mut().chain(&mut peers) {
-            if let Err(error) = contender.run_round(arguments.measure) {
+        for contender in own.iter_mut().chain(&mut baseline).chain(&mut peers) {
+            if let Err(error) = contender.run_round(arguments) {
                 let note =
                     if matches!(contender.kind, Kind::Rookery(_)) { Table::fault } else { Table::remark };
                 note(
@@ -75,14 +74,14 @@ pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow:
             }
         }
     }
-    for rate in RATES {
-        for contender in own.iter().chain(&peers) {
+    for &rate in &arguments.rates {
+        for contender in own.iter().chain(&baseline).chain(&peers) {
             if let Some(costs) = contender.costs(rate) {
                 table.remark(&format!("{} at {rate}/s", contender.name), &costs.to_string());
             }
         }
-        let [_, immediate] = &own;
-        judge(immediate, &peers, rate, table)?;
+        let [with_defaults, _] = &own;
+        judge(with_defaults, &peers, rate, table)?;
     }
     Ok(())
 }
@@ -90,14 +89,14 @@ pub(super) fn measure(arguments: &QueuesArguments, table: &mut Table) -> anyhow:
 /// Compares each figure with the peer that is better in that figure.
 fn judge(own: &Contender, peers: &[Contender], rate: u32, table: &mut Table) -> anyhow::Result<()> {
     let costs = own.costs(rate).context("a measurement is missing")?;
-    let mut compare = |name: &str, figure: fn(&Costs) -> f64| {
+    let mut compare = |name: &str, figure: fn(&Costs) -> f64, ratio_max: f64| {
         if let Some(best) = peers.iter().filter_map(|peer| Some(figure(&peer.costs(rate)?))).reduce(f64::min)
         {
             let title = format!("{} at {rate}/s: {name} against the better peer", own.name);
-            table.judged(&title, figure(&costs) / best, Goal::AtMost(1.0));
+            table.judged(&title, figure(&costs) / best, Goal::AtMost(ratio_max));
         }
     };
-    compare("p99", |it| it.p99_ms);
-    compare("CPU", |it| it.cores);
+    compare("p99", |it| it.p99_ms, 1.0);
+    compare("CPU", |it| it.cores, 0.5);
     Ok(())
 }
