@@ -59,7 +59,7 @@ pub use interface::error::{
 };
 pub use interface::events::{ClusterEvent, ClusterEventKind, ClusterEvents};
 pub use interface::formats::{Formats, Release};
-pub use interface::group_commit::{COMMIT_INTERVAL, Urgency};
+pub use interface::group_commit::Urgency;
 pub use interface::health::DiskHealth;
 pub use interface::lease::{Lease, LeaseState, LeaseWork, now_ns};
 pub use interface::node_names::node_name;

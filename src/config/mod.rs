@@ -204,8 +204,8 @@ pub struct QueueConfig {
     pub disk_reserve_bytes: Option<u64>,
     /// The rate limit for incoming replica transfers.
     pub move_bytes_per_second: u64,
-    /// How long a busy node collects messages for one commit.
-    pub commit_interval: Duration,
+    /// How long a busy node collects messages for one commit; `None` lets the node choose.
+    pub commit_interval: Option<Duration>,
     /// The pause between two comparisons of the replicas of a partition; `None` compares only on request.
     pub verify_interval: Option<Duration>,
     /// The pause between two checks of the files for damage.

@@ -253,7 +253,8 @@ settings! {
         /// Rate limit for incoming replica transfers. The minimum lets a chunk arrive before its request times out.
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// How long a busy node collects queued and stored messages for one commit; 0: never wait.
-        commit_interval_ms: u64 = 17, 0..=50;
+        /// Without a value, that is 17 ms, and a cluster on fast disks counts as busy only at a higher rate.
+        commit_interval_ms: Option<u64> = None;
         /// The pause between two comparisons of the replicas of a partition; 0: compare only on request.
         verify_interval_s: u64 = 6 * 3600, ANY;
         /// The pause between two checks of the queue files and the newest catalog snapshot for damage.

@@ -399,6 +399,7 @@ fn a_cluster_is_described_by_file_or_flags() {
         ("[cluster]\njoin = [\"a:0\"]\n", "cluster.join"),
         ("[cluster]\nadvertise_peer = \"[::1:8550\"\n", "cluster.advertise_peer"),
         ("[cluster]\nlease_ms = 10\n", "cluster.lease_ms"),
+        ("[queues]\ncommit_interval_ms = 51\n", "queues.commit_interval_ms"),
         ("[cluster]\nvoters = 4\n", "cluster.voters"),
         ("[cluster]\nvote = false\n", "cluster.vote"),
         ("[cluster]\nvote = false\njoin = [\"a:1\"]\nexpect_voters = 3\n", "cluster.vote"),

@@ -118,7 +118,9 @@ impl ProblemList {
         let move_bytes_per_second = queues.move_bytes_per_second_max;
         let verify_interval =
             (queues.verify_interval_s > 0).then(|| Duration::from_secs(queues.verify_interval_s));
-        let commit_interval = Duration::from_millis(queues.commit_interval_ms);
+        let commit_interval = queues
+            .commit_interval_ms
+            .map(|ms| Duration::from_millis(self.between("queues.commit_interval_ms", ms, 0..=50)));
         QueueConfig {
             partitions: queues.partitions,
             storage,

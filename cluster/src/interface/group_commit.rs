@@ -3,6 +3,8 @@
 //! A commit costs the same frames and fsyncs however little it holds. So while many deferrable commands arrive, they
 //! are proposed together, once per interval. The intervals are aligned to the system clock, which lets all nodes share
 //! one commit without any coordination. A wrong clock only makes the batches smaller.
+//!
+//! Unless the operator states an interval, partitions on fast disks begin to wait at a higher rate.
 
 use std::time::Duration;
 
@@ -10,9 +12,16 @@ use rookery_thresholds::Threshold;
 use tokio::time::Instant;
 
 /// The default interval: about the longest that keeps the p99 latency of a shared subscription below 25 ms.
-pub const COMMIT_INTERVAL: Duration = Duration::from_millis(17);
+pub(crate) const COMMIT_INTERVAL: Duration = Duration::from_millis(17);
 /// Commands wait only if this many deferrable ones have arrived in the current or the previous [`RATE_WINDOW`].
 const BUSY_COMMANDS: Threshold<u32> = Threshold::new(10, 3);
+/// The same while the disks are fast. Three nodes then commit about 300 messages a second without waiting, for
+/// little more than half the CPU time of other replicated brokers.
+const BUSY_COMMANDS_ON_FAST_DISKS: Threshold<u32> = Threshold::new(30, 4);
+/// A disk is fast if its fsyncs take less than this.
+const FAST_SYNC: Duration = Duration::from_millis(2);
+/// Limits the evidence of fast disks, and so how many samples it takes to notice that they have become slow.
+const FAST_SAMPLES_MAX: u8 = 25;
 const RATE_WINDOW: Duration = Duration::from_millis(200);
 /// A batch of this size gains little from growing.
 const WAITING_MAX: Threshold<u32> = Threshold::new(128, 6);
@@ -52,6 +61,8 @@ pub(crate) struct CommitSchedule {
     window_start: Option<Instant>,
     deferrable_in_window: u32,
     was_busy: bool,
+    /// Rises with each sample of fast disks, and falls with each other one. So a few slow fsyncs delay no message.
+    fast_samples: u8,
 }
 
 impl CommitSchedule {
@@ -64,6 +75,14 @@ impl CommitSchedule {
         let was_urgent = self.is_urgent;
         self.is_urgent |= urgency == Urgency::Immediate || self.waiting >= WAITING_MAX.get();
         self.waiting == 1 || self.is_urgent != was_urgent
+    }
+
+    /// Takes a sample of the fsync latency of the cluster's slowest disk. Without samples, the disks count as slow.
+    pub(crate) fn note_sync_latency(&mut self, latency: Duration) {
+        self.fast_samples = match latency < FAST_SYNC {
+            true => (self.fast_samples + 1).min(FAST_SAMPLES_MAX),
+            false => self.fast_samples.saturating_sub(1),
+        };
     }
 
     /// An `interval` of zero never delays a command.
@@ -91,13 +110,18 @@ impl CommitSchedule {
 
     /// Whether deferrable commands arrive often enough to share commits.
     pub(crate) fn is_busy(&mut self, now: Instant) -> bool {
+        let busy_commands = if self.fast_samples > FAST_SAMPLES_MAX / 2 {
+            BUSY_COMMANDS_ON_FAST_DISKS.get()
+        } else {
+            BUSY_COMMANDS.get()
+        };
         let elapsed = now.saturating_duration_since(*self.window_start.get_or_insert(now));
         if elapsed >= RATE_WINDOW {
-            self.was_busy = self.deferrable_in_window >= BUSY_COMMANDS.get() && elapsed < 2 * RATE_WINDOW;
+            self.was_busy = self.deferrable_in_window >= busy_commands && elapsed < 2 * RATE_WINDOW;
             self.window_start = Some(now);
             self.deferrable_in_window = 0;
         }
-        self.was_busy || self.deferrable_in_window >= BUSY_COMMANDS.get()
+        self.was_busy || self.deferrable_in_window >= busy_commands
     }
 }
 
@@ -114,8 +138,11 @@ mod tests {
 
     /// The number of commits in a second with one command every `gap_ms`.
     fn commits(urgency: Urgency, gap_ms: u64, interval: Duration) -> usize {
+        commits_of(CommitSchedule::default(), urgency, gap_ms, interval)
+    }
+
+    fn commits_of(mut schedule: CommitSchedule, urgency: Urgency, gap_ms: u64, interval: Duration) -> usize {
         let start = Instant::now();
-        let mut schedule = CommitSchedule::default();
         let commits_at = |ms: &u64| {
             schedule.add(urgency);
             !matches!(schedule.decide(interval, start + Duration::from_millis(*ms), || *ms), WaitUntil(_))
@@ -130,6 +157,25 @@ mod tests {
         assert_eq!(commits(Urgency::Deferrable, 1, Duration::ZERO), 1000);
         assert_eq!(commits(Urgency::Immediate, 1, INTERVAL), 1000);
         assert_eq!(commits(Urgency::Background, 1, INTERVAL), 1000);
+    }
+
+    #[test]
+    fn only_disks_that_are_fast_most_of_the_time_get_more_commits() {
+        let commits_after = |samples_ms: &[&[u64]], gap_ms| {
+            let mut schedule = CommitSchedule::default();
+            samples_ms
+                .concat()
+                .into_iter()
+                .for_each(|ms| schedule.note_sync_latency(Duration::from_millis(ms)));
+            commits_of(schedule, Urgency::Deferrable, gap_ms, 2 * INTERVAL)
+        };
+        let as_without_samples = commits_after(&[], 8);
+        assert!(as_without_samples < 60);
+        assert_eq!(commits_after(&[&[1; 300]], 8), 125);
+        assert_eq!(commits_after(&[&[1; 300], &[50; 10]], 8), 125, "a short stall");
+        assert_eq!(commits_after(&[&[1; 300], &[2; 13]], 8), as_without_samples);
+        assert_eq!(commits_after(&[&[5, 5, 1].repeat(100)], 8), as_without_samples);
+        assert_eq!(commits_after(&[&[1; 300]], 1), 29 + 48, "a busy node waits on any disk");
     }
 
     #[test]

@@ -13,7 +13,6 @@ use zeroize::Zeroizing;
 
 use crate::interface::disk_space::{DiskProbe, StatvfsProbe};
 use crate::interface::formats::Release;
-use crate::interface::group_commit::COMMIT_INTERVAL;
 use crate::interface::stream_threads::StreamThreads;
 
 pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_hours(24);
@@ -41,8 +40,8 @@ pub struct NodeOptions {
     pub peers: Option<PeerOptions>,
     /// The threads for links and incoming frames.
     pub stream_threads: StreamThreads,
-    /// How long deferrable commands may wait for a group commit. Default [`COMMIT_INTERVAL`].
-    pub commit_interval: Duration,
+    /// How long deferrable commands may wait for a group commit. Default `None`: the node chooses.
+    pub commit_interval: Option<Duration>,
     /// The pause between two verifications of the partitions' files and of the newest snapshot. Default one day.
     pub scrub_interval: Duration,
     /// Maximum number of queued commands. Further commands fail with `Overloaded`. Default 200,000.
@@ -215,7 +214,7 @@ impl NodeOptions {
             release: Release::default(),
             peers: None,
             stream_threads: StreamThreads::default(),
-            commit_interval: COMMIT_INTERVAL,
+            commit_interval: None,
             scrub_interval: SCRUB_INTERVAL,
             queue_commands_max: 200_000,
             queue_bytes_max: 64 * 1024 * 1024,

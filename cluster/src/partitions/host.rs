@@ -34,7 +34,7 @@ use super::reported_replicas::reported_replicas;
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
 use crate::interface::disk_space::{DiskReserve, DiskSpace};
-use crate::interface::group_commit::CommitDecision;
+use crate::interface::group_commit::{COMMIT_INTERVAL, CommitDecision};
 use crate::interface::health::SyncLatency;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -378,7 +378,8 @@ impl Host {
     fn take_submitted(&mut self) -> bool {
         let HostContext { peers, layout, is_leaving, .. } = &self.context;
         let may_defer = !is_leaving && !layout.partitions.is_empty();
-        let interval = if may_defer { self.options.commit_interval } else { Duration::ZERO };
+        let interval =
+            if may_defer { self.options.commit_interval.unwrap_or(COMMIT_INTERVAL) } else { Duration::ZERO };
         let mut submitted = self.inbox.submitted.lock();
         let decision = submitted.schedule.decide(interval, peers.now, || peers.environment.time_ms());
         if let CommitDecision::WaitUntil(due) = decision {
@@ -418,6 +419,7 @@ impl Host {
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
             self.measure_space();
             self.measure_storage();
+            self.sample_sync_latency();
             self.context.is_heartbeat_due = true;
         }
         if self.ticks.is_multiple_of(TICKS_PER_PRUNE) {
@@ -459,6 +461,18 @@ impl Host {
         metrics.unsaved_bytes.store(self.context.owner.unsaved_bytes() as u64, Ordering::Relaxed);
         metrics.log_bytes.store(groups.log_bytes(), Ordering::Relaxed);
         metrics.cached_bytes.store(groups.cached_bytes(), Ordering::Relaxed);
+    }
+
+    /// Lets fast disks commit more often, unless the interval is stated. A single node often runs on an SD card, which
+    /// more writes would wear out.
+    fn sample_sync_latency(&self) {
+        let HostContext { peers, layout, .. } = &self.context;
+        let is_replicated = layout.partitions.iter().all(|set| set.wanted.len() >= 3);
+        if self.options.commit_interval.is_none() {
+            let slowest = layout.serving.iter().map(|node_id| peers.sync_latency(*node_id)).max();
+            let latency = slowest.filter(|_| is_replicated).unwrap_or(Duration::MAX);
+            self.inbox.submitted.lock().schedule.note_sync_latency(latency);
+        }
     }
 
     fn measure_space(&mut self) {

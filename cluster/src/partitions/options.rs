@@ -8,7 +8,6 @@ use rookery_thresholds::Threshold;
 
 use super::salvage::SalvageMachine;
 use super::storage_metrics::StorageMetrics;
-use crate::interface::group_commit::COMMIT_INTERVAL;
 use crate::interface::options::{SCRUB_INTERVAL, SyncObserver};
 
 const SEGMENT_BYTES: Threshold<u64> = Threshold::new(8 << 20, 16 * 1024);
@@ -29,7 +28,7 @@ pub struct PartitionOptions {
     /// The rate limit for incoming snapshots. Default: no limit.
     pub move_bytes_per_second: u64,
     /// See [`crate::NodeOptions::commit_interval`], which a node copies here.
-    pub commit_interval: Duration,
+    pub commit_interval: Option<Duration>,
     /// See [`crate::NodeOptions::scrub_interval`], which a node copies here.
     pub scrub_interval: Duration,
     /// Called with the duration of each log write, including the fsync.
@@ -50,7 +49,7 @@ impl Default for PartitionOptions {
             cache_bytes: CACHE_BYTES.get(),
             disk_reserve_bytes: None,
             move_bytes_per_second: u64::MAX,
-            commit_interval: COMMIT_INTERVAL,
+            commit_interval: None,
             scrub_interval: SCRUB_INTERVAL,
             sync_observer: Arc::new(|_| {}),
             salvage_machine: Arc::new(|_| Err(std::io::ErrorKind::Unsupported.into())),

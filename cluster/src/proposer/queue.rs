@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::pending::Waiter;
 use crate::interface::error::{CommandOutcome, ProposeError, UnavailableReason};
-use crate::interface::group_commit::{CommitDecision, CommitSchedule, Urgency};
+use crate::interface::group_commit::{COMMIT_INTERVAL, CommitDecision, CommitSchedule, Urgency};
 use crate::interface::options::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, COMMAND_BYTES_LIMIT, NodeOptions};
 use crate::storage::disk::{BelowReserve, DiskGuard, Importance};
 
@@ -119,7 +119,7 @@ impl<T> CommandQueue<T> {
             }),
             wake: Notify::new(),
             guard,
-            commit_interval: options.commit_interval,
+            commit_interval: options.commit_interval.unwrap_or(COMMIT_INTERVAL),
             commands_max: options.queue_commands_max,
             bytes_max: options.queue_bytes_max,
             command_bytes_max: options.command_bytes_max.min(COMMAND_BYTES_LIMIT),
@@ -423,7 +423,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nothing_is_parked_on_a_busy_node_without_group_commit_or_above_the_limit() {
         let (busy, full) = (queue(|_| {}), queue(|_| {}));
-        let never_waiting = queue(|options| options.commit_interval = Duration::ZERO);
+        let never_waiting = queue(|options| options.commit_interval = Some(Duration::ZERO));
         (0..20).for_each(|_| submit_named(&busy, "message", Urgency::Deferrable));
         submit_named(&busy, "request", Urgency::Immediate);
         assert_eq!(next_entry(&busy).len(), 21);
