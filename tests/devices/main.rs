@@ -420,6 +420,7 @@ cases!(status {
     system_topics,
     quotas,
     rejected_subscriptions_across_nodes_and_folders,
+    busy_threads,
 });
 
 cases!(expiry { announced_before_the_lockout });

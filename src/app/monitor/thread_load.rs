@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::store::Store;
+use rookery_thresholds::Threshold;
 
 use crate::api::warnings::kind::WarningKind;
 use crate::api::warnings::set::{Affected, WarningSet};
 
-/// A part gets a notice if it was busy for more than this share of the last [`WINDOW`].
-const BUSY_PERCENT_MAX: u64 = 70;
-const WINDOW: Duration = Duration::from_mins(5);
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// A part gets a notice if it was busy for more than this share of the last [`WINDOW`]. With tiny thresholds, any work
+/// is enough, so that a test needs no load.
+const BUSY_PERCENT_MAX: Threshold<u32> = Threshold::new(70, 0);
+const WINDOW: Threshold<Duration> = Threshold::new(Duration::from_mins(5), Duration::from_secs(3));
+const SAMPLE_INTERVAL: Threshold<Duration> = Threshold::new(Duration::from_secs(10), Duration::from_secs(1));
 
 /// Samples of a total busy time, which cover the last [`WINDOW`].
 #[derive(Default)]
@@ -23,7 +25,7 @@ struct BusyWindow(VecDeque<(Instant, Duration)>);
 impl BusyWindow {
     fn add(&mut self, now: Instant, busy: Duration) {
         self.0.push_back((now, busy));
-        while self.0.get(1).is_some_and(|(at, _)| now - *at >= WINDOW) {
+        while self.0.get(1).is_some_and(|(at, _)| now - *at >= WINDOW.get()) {
             self.0.pop_front();
         }
     }
@@ -31,9 +33,10 @@ impl BusyWindow {
     /// The busy share in percent, if it is too high. `None` until the samples cover the window.
     fn overload_percent(&self) -> Option<u64> {
         let (&(began, before), &(ended, after)) = (self.0.front()?, self.0.back()?);
-        let elapsed = Some(ended - began).filter(|elapsed| *elapsed >= WINDOW)?;
-        let percent = (100 * after.saturating_sub(before).as_millis() / elapsed.as_millis()).min(100) as u64;
-        (percent > BUSY_PERCENT_MAX).then_some(percent)
+        let elapsed = Some(ended - began).filter(|elapsed| *elapsed >= WINDOW.get())?;
+        let busy = after.saturating_sub(before).min(elapsed);
+        let percent = (100 * busy.as_millis() / elapsed.as_millis()) as u64;
+        (busy * 100 > elapsed * BUSY_PERCENT_MAX.get()).then_some(percent)
     }
 }
 
@@ -51,7 +54,7 @@ impl ThreadLoad {
             let now = clock::monotonic();
             self.catalog.lock().add(now, store.catalog().apply_time());
             self.partitions.lock().add(now, store.queues().metrics().storage.busy_time());
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            tokio::time::sleep(SAMPLE_INTERVAL.get()).await;
         }
     }
 
@@ -60,7 +63,8 @@ impl ThreadLoad {
             [(&WarningKind::CATALOG_BUSY, &self.catalog), (&WarningKind::PARTITIONS_BUSY, &self.partitions)];
         for (kind, window) in parts {
             if let Some(percent) = window.lock().overload_percent() {
-                let detail = format!("busy for {percent}% of the last {} minutes", WINDOW.as_secs() / 60);
+                let minutes = WINDOW.normal().as_secs() / 60;
+                let detail = format!("busy for {percent}% of the last {minutes} minutes");
                 notices.add(kind, Affected::Cluster, percent, &detail);
             }
         }
@@ -74,10 +78,11 @@ mod tests {
     #[test]
     fn only_a_lasting_load_gets_a_notice() {
         let (mut window, mut now, mut busy) = (BusyWindow::default(), clock::monotonic(), Duration::ZERO);
+        let interval = SAMPLE_INTERVAL.get();
         window.add(now, busy);
         let mut after = |minutes: u32, percent: u32| {
             for _ in 0..minutes * 6 {
-                (now, busy) = (now + SAMPLE_INTERVAL, busy + SAMPLE_INTERVAL * percent / 100);
+                (now, busy) = (now + interval, busy + interval * percent / 100);
                 window.add(now, busy);
             }
             assert!(window.0.len() <= 31);

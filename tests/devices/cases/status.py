@@ -1,6 +1,7 @@
 """Warnings in `rookery status`. In all of these situations it used to report no problem."""
 
 import json
+import re
 
 import raw_mqtt
 from fleet_calls import Fleet, with_quotas
@@ -9,6 +10,8 @@ from plant import REGISTRY
 from raw_client import RawClient
 from rest import PERMISSION_DENIED
 from stage import HOST, PATIENCE_S, same, until
+
+BUSY_ADVICE = {"catalog_busy": "More nodes do not help", "partitions_busy": "Add nodes"}
 
 
 def cases_of(api, kind, **query):
@@ -177,3 +180,29 @@ def rejected_subscriptions_across_nodes_and_folders(stage):
     until_serving(nodes[:2])
     assert "n3" in fleet.node.run("status", "--warnings", "--strict", code=1)
     fleet.node.run("status", "--warnings")
+
+
+def busy_threads(stage):
+    """With tiny thresholds, any work in the last three seconds counts as too much."""
+    fleet = Fleet(stage, Node(stage, settings={"ROOKERY_TEST_THRESHOLDS": "tiny"}).up())
+    # The partitions start with the first queue.
+    RawClient.connected(fleet.node, REGISTRY, client_id="archive", is_kept=True).subscribe("$devices/+/state").drop()
+    device, seen = RawClient.connected(fleet.node, "d1"), {}
+
+    def notices(api=fleet.api):
+        return {it["kind"]: it for it in api.get("warnings").get("notices", [])}
+
+    def has_both_after_a_state():
+        device.publish("$me/device/state", ["on"])
+        seen.update(notices())
+        return seen.keys() >= BUSY_ADVICE.keys()
+
+    until(has_both_after_a_state, lambda: f"both notices in {seen}")
+    for kind, advice in BUSY_ADVICE.items():
+        [case] = seen[kind]["cases"]
+        assert seen[kind]["advice"].startswith(advice), seen[kind]
+        assert case["node"] and re.fullmatch(r"busy for \d+% of the last 5 minutes", case["detail"]), case
+    text = fleet.node.run("status", "--strict")
+    assert "no problems found" in text and BUSY_ADVICE["partitions_busy"] in text, text
+    same(notices(fleet.caller(grants=[{"folderId": "default", "role": "ADMIN"}])), {})
+    until(lambda: "catalog_busy" not in notices(), "an idle catalog has no notice")
