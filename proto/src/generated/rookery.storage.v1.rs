@@ -134,6 +134,9 @@ pub mod alarm_change {
         pub labels: ::prost::alloc::vec::Vec<super::AlarmLabel>,
         #[prost(message, optional, tag = "8")]
         pub review: ::core::option::Option<Review>,
+        /// The reading is from a state that was not stored.
+        #[prost(bool, tag = "9")]
+        pub is_rejected_state: bool,
     }
     impl ::prost::Name for Observation {
         const NAME: &'static str = "Observation";
@@ -436,6 +439,11 @@ pub mod alarm_item {
         /// The key has no alarm, only the record of an earlier one.
         #[prost(bool, tag = "12")]
         pub has_ended: bool,
+        /// The arrival and verdict of the newest reading, if its state was not stored.
+        #[prost(fixed64, optional, tag = "13")]
+        pub rejected_at: ::core::option::Option<u64>,
+        #[prost(enumeration = "super::alarm_change::Verdict", tag = "14")]
+        pub rejected_verdict: i32,
     }
     impl ::prost::Name for Alarm {
         const NAME: &'static str = "Alarm";

@@ -26,6 +26,8 @@ pub struct AlarmSeries {
     pub last_raised_at: Option<Timestamp>,
     /// Whether a person has cleared the alarm, and no reading has counted since.
     pub is_cleared_by_hand: bool,
+    /// The arrival and verdict of the newest reading, if its state was rejected. The stored state is stale then.
+    pub rejected: Option<(Timestamp, AlarmVerdict)>,
 }
 
 impl AlarmSeries {
@@ -44,12 +46,12 @@ impl AlarmSeries {
 
     /// Ends the alarm, and leaves no record.
     pub fn remove(&mut self) -> Option<Alarm> {
-        (self.newest, self.is_cleared_by_hand) = (None, false);
+        (self.newest, self.is_cleared_by_hand, self.rejected) = (None, false, None);
         self.alarm.take()
     }
 
     fn is_needed(&self) -> bool {
-        self.alarm.is_some() || self.newest.is_some() || self.is_cleared_by_hand
+        self.alarm.is_some() || self.newest.is_some() || self.is_cleared_by_hand || self.rejected.is_some()
     }
 
     /// Whether the key knows something newer than an observation.
@@ -68,12 +70,25 @@ impl AlarmSeries {
         let is_newer = taken_at.zip(newest).is_some_and(|(own, newest)| own > newest);
         let arrival =
             self.alarm.as_ref().filter(|_| !is_newer).and_then(|alarm| alarm.arrival.or(alarm.start_time()));
+        let rejected = self.rejected.filter(|(at, _)| !is_newer && *at <= latest_present(now));
         undoes_clear
+            || stored_at
+                .zip(rejected)
+                .is_some_and(|(own, (at, verdict))| own <= at && verdict != seen.verdict)
             || stored_at.zip(arrival).is_some_and(|(at, arrival)| at.plus_seconds(COPY_DELAY_S) < arrival)
     }
 
-    pub(super) fn note_reading(&mut self, seen: &AlarmObservation, taken_at: Option<Timestamp>) {
-        if taken_at.is_some() || seen.source == AlarmSource::Queue {
+    pub(super) fn note_reading(
+        &mut self,
+        seen: &AlarmObservation,
+        at: Timestamp,
+        taken_at: Option<Timestamp>,
+    ) {
+        let is_queued = !matches!(seen.source, AlarmSource::Review { .. });
+        if self.key == seen.key && (is_queued || taken_at > self.newest) {
+            self.rejected = (seen.source == AlarmSource::RejectedState).then_some((at, seen.verdict));
+        }
+        if taken_at.is_some() || is_queued {
             self.newest = taken_at;
         }
         self.is_cleared_by_hand = false;
@@ -151,8 +166,10 @@ impl DeviceAlarms {
             }
             changed.extend((series != *before).then_some(series));
         }
-        if seen.verdict == AlarmVerdict::Raise && self.get(&seen.key).is_none() {
-            // The records of ended alarms never expire, so they must not grow beyond the quota.
+        // Records never expire, so they must not grow beyond the quota.
+        let has_room = self.0.len() < ALARM_KEYS_MAX && context.has_room;
+        let leaves_record = seen.source == AlarmSource::RejectedState && is_reading && has_room;
+        if (seen.verdict == AlarmVerdict::Raise || leaves_record) && self.get(&seen.key).is_none() {
             let has_record = self.0.iter().any(|series| series.alarm.is_none());
             if self.0.len() >= ALARM_KEYS_MAX || (has_record && !context.has_room) {
                 let ended = self.0.iter().filter(|series| series.alarm.is_none());

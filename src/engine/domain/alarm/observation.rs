@@ -35,6 +35,8 @@ impl AlarmVerdict {
 pub enum AlarmSource {
     /// The rule's queue, or a timer that has waited for it.
     Queue,
+    /// The queued copy of a state that was not stored, because an output was full.
+    RejectedState,
     /// A review of what the catalog knows. `stored_at` is when it learned that, if the age matters.
     Review { stored_at: Option<Timestamp> },
 }

@@ -79,7 +79,7 @@ impl AlarmRule {
         let at = if seen.at > latest_present(context.now) { context.now } else { seen.at };
         let taken_at = seen.taken_at.map(|it| it.min(at));
         let mut machine = KeyMachine { rule: self, series, context, steps: Vec::new() };
-        let is_queued = seen.source == AlarmSource::Queue;
+        let is_queued = !matches!(seen.source, AlarmSource::Review { .. });
         if is_queued {
             machine.follow_clock(at);
         }
@@ -91,7 +91,7 @@ impl AlarmRule {
             machine.follow_reading(own_time, at);
         }
         if seen.verdict != AlarmVerdict::Keep {
-            machine.series.note_reading(seen, taken_at);
+            machine.series.note_reading(seen, at, taken_at);
         }
         let time = own_time.unwrap_or(at);
         match (machine.series.alarm.as_ref().map(Alarm::raised_time), seen.verdict) {
@@ -155,7 +155,7 @@ impl KeyMachine<'_> {
 
     fn start(&mut self, seen: &AlarmObservation, start: Timestamp, at: Timestamp) {
         let arrival = match seen.source {
-            AlarmSource::Queue => at,
+            AlarmSource::Queue | AlarmSource::RejectedState => at,
             AlarmSource::Review { stored_at } => stored_at.unwrap_or_default().min(at),
         };
         self.series.alarm = Some(Alarm {

@@ -257,6 +257,24 @@ fn a_review_counts_from_itself_and_ignores_a_state_that_is_older_than_the_alarm(
     assert_eq!([door.review(301, 5, Clear), door.review(302, 300, Clear)], [vec![], vec![(Ended, 302)]]);
 }
 
+/// A review raised an alarm again from the stored state, after a rejected state had cleared it.
+#[test]
+fn a_review_does_not_contradict_a_newer_state_that_was_rejected() {
+    let rejected = |second, verdict| AlarmObservation {
+        source: AlarmSource::RejectedState,
+        ..reading("", second, verdict)
+    };
+    let mut door = Door::new(0);
+    door.live(5, Raise);
+    assert_eq!(door.observe(&rejected(6, Raise), 6).unwrap(), []);
+    assert_eq!(door.review(7, 5, Clear), []);
+    assert_eq!(door.observe(&rejected(8, Clear), 8).unwrap(), [(Cleared, 8)]);
+    assert_eq!([door.review(9, 5, Clear), door.review(10, 5, Raise)], [vec![], vec![]]);
+    assert_eq!(door.review(12, 11, Raise), [(Raised, 12)], "a newer state counts");
+    door.live(13, Clear);
+    assert_eq!(door.alarms, DeviceAlarms::default(), "a stored state removes the record");
+}
+
 proptest! {
     #[test]
     fn timers_and_delays_change_no_step_and_each_raise_clears_once(

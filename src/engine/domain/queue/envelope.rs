@@ -13,6 +13,9 @@ const BEHIND_MAX_NS: u64 = 1_000_000_000;
 /// so a gap of exactly one microsecond would not keep a (device, time) key unique.
 const STEP_NS: u64 = 1001;
 
+/// Set in the ID suffix of a [`MessageIdSource::Partition`].
+const PARTITION_BIT: u8 = 0x80;
+
 /// Identifies a message and its publisher.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Envelope {
@@ -26,6 +29,13 @@ pub struct Envelope {
     pub place: AppendPosition,
     /// Set only for dead letters.
     pub failure: Option<Box<DeadLetterCause>>,
+}
+
+impl Envelope {
+    /// Whether the message came through the catalog's spool, as every stored state does.
+    pub const fn is_from_spool(&self) -> bool {
+        self.suffix & PARTITION_BIT != 0
+    }
 }
 
 /// Where a message was appended to its queue.
@@ -84,8 +94,8 @@ impl MessageIdGenerator {
         let last = self.0.update(Ordering::Relaxed, Ordering::Relaxed, after);
         let suffix = match author {
             // Subtract 1, so that a single node has the suffix `00`, as in Yandex IoT Core.
-            MessageIdSource::Node(node) => node.wrapping_sub(1) as u8 & 0x7f,
-            MessageIdSource::Partition(partition) => partition as u8 | 0x80,
+            MessageIdSource::Node(node) => node.wrapping_sub(1) as u8 & !PARTITION_BIT,
+            MessageIdSource::Partition(partition) => partition as u8 | PARTITION_BIT,
         };
         (
             Timestamp::from_nanoseconds(after(last)),

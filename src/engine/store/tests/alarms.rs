@@ -143,7 +143,7 @@ fn keys_labels_times_reviews_and_mutes_read_back() {
         mute(Some(AlarmMute { end: at(99), muted_by: "alice".into(), comment: "repair".into() })),
         Command::ChangeAlarms(AlarmChange::Manual(clear)),
         mute(None),
-        observe(2, AlarmVerdict::Raise, AlarmSource::Queue),
+        observe(2, AlarmVerdict::Raise, AlarmSource::RejectedState),
         observe(3, AlarmVerdict::Exclude, AlarmSource::Review { stored_at: Some(at(9)) }),
     ];
     let state = apply_and_read_back(commands, 12);

@@ -74,24 +74,40 @@ fn mute_from_wire(mute: pb::AlarmMute) -> AlarmMute {
     AlarmMute { end: time(mute.end), muted_by: mute.muted_by.into(), comment: mute.comment.into() }
 }
 
-fn observation_to_wire((device, seen): &(DeviceId, AlarmObservation)) -> alarm_change::Observation {
-    let verdict = match seen.verdict {
+fn verdict_to_wire(verdict: AlarmVerdict) -> i32 {
+    let verdict = match verdict {
         AlarmVerdict::Raise => Verdict::Raise,
         AlarmVerdict::End => Verdict::End,
         AlarmVerdict::Clear => Verdict::Clear,
         AlarmVerdict::Keep => Verdict::Keep,
         AlarmVerdict::Exclude => Verdict::Exclude,
     };
+    verdict.into()
+}
+
+fn verdict_from_wire(value: i32) -> Result<AlarmVerdict, WireError> {
+    match Verdict::try_from(value).unwrap_or(Verdict::Unspecified) {
+        Verdict::Raise => Ok(AlarmVerdict::Raise),
+        Verdict::End => Ok(AlarmVerdict::End),
+        Verdict::Clear => Ok(AlarmVerdict::Clear),
+        Verdict::Keep => Ok(AlarmVerdict::Keep),
+        Verdict::Exclude => Ok(AlarmVerdict::Exclude),
+        Verdict::Unspecified => Err(WireError::UnknownValue { field: "verdict", value: value.into() }),
+    }
+}
+
+fn observation_to_wire((device, seen): &(DeviceId, AlarmObservation)) -> alarm_change::Observation {
     alarm_change::Observation {
         device_id: device.to_string(),
         at: seen.at.nanoseconds,
-        verdict: verdict.into(),
+        verdict: verdict_to_wire(seen.verdict),
         fields: seen.fields.json().to_owned(),
         key: seen.key.to_string(),
         taken_at: nanoseconds(seen.taken_at),
         labels: labels_to_wire(&seen.labels),
+        is_rejected_state: seen.source == AlarmSource::RejectedState,
         review: match seen.source {
-            AlarmSource::Queue => None,
+            AlarmSource::Queue | AlarmSource::RejectedState => None,
             AlarmSource::Review { stored_at } => {
                 Some(alarm_change::Review { stored_at: nanoseconds(stored_at) })
             }
@@ -100,24 +116,16 @@ fn observation_to_wire((device, seen): &(DeviceId, AlarmObservation)) -> alarm_c
 }
 
 fn observation_from_wire(seen: alarm_change::Observation) -> Result<(DeviceId, AlarmObservation), WireError> {
-    let verdict = match seen.verdict() {
-        Verdict::Raise => AlarmVerdict::Raise,
-        Verdict::End => AlarmVerdict::End,
-        Verdict::Clear => AlarmVerdict::Clear,
-        Verdict::Keep => AlarmVerdict::Keep,
-        Verdict::Exclude => AlarmVerdict::Exclude,
-        Verdict::Unspecified => {
-            return Err(WireError::UnknownValue { field: "verdict", value: seen.verdict.into() });
-        }
-    };
     let observation = AlarmObservation {
         key: AlarmKey::new(&seen.key),
         at: time(seen.at),
         taken_at: seen.taken_at.map(time),
-        source: seen
-            .review
-            .map_or(AlarmSource::Queue, |it| AlarmSource::Review { stored_at: it.stored_at.map(time) }),
-        verdict,
+        source: match seen.review {
+            Some(review) => AlarmSource::Review { stored_at: review.stored_at.map(time) },
+            None if seen.is_rejected_state => AlarmSource::RejectedState,
+            None => AlarmSource::Queue,
+        },
+        verdict: verdict_from_wire(seen.verdict)?,
         fields: AlarmFields::new(&seen.fields),
         labels: labels_from_wire(seen.labels),
     };
@@ -244,6 +252,8 @@ fn series_to_wire(device: &DeviceId, series: &AlarmSeries) -> alarm_item::Alarm 
         newest: nanoseconds(series.newest),
         last_raised_at: nanoseconds(series.last_raised_at),
         is_cleared_by_hand: series.is_cleared_by_hand,
+        rejected_at: series.rejected.map(|(at, _)| at.nanoseconds),
+        rejected_verdict: series.rejected.map_or(0, |(_, verdict)| verdict_to_wire(verdict)),
         has_ended: series.alarm.is_none(),
         ..alarm_item::Alarm::default()
     };
@@ -273,6 +283,10 @@ fn series_from_wire(rule: QueueId, stored: alarm_item::Alarm) -> Result<AlarmIte
         newest: stored.newest.map(time),
         last_raised_at: stored.last_raised_at.map(time),
         is_cleared_by_hand: stored.is_cleared_by_hand,
+        rejected: match stored.rejected_at {
+            Some(at) => Some((time(at), verdict_from_wire(stored.rejected_verdict)?)),
+            None => None,
+        },
     };
     Ok(AlarmItem::Series { rule, device: DeviceId::new(stored.device_id), series: Box::new(series) })
 }

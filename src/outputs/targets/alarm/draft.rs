@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use rookery_engine::domain::address::CanonicalTopic;
 use rookery_engine::domain::alarm::{
     ALARM_BYTES, AlarmEffect, AlarmFields, AlarmKey, AlarmObservation, AlarmSource, AlarmStepKind,
     AlarmVerdict, DeviceAlarms,
 };
 use rookery_engine::domain::catalog::{AlarmBatch, AlarmMark, Catalog, Gate, RuleAlarms};
-use rookery_engine::domain::id::DeviceId;
+use rookery_engine::domain::id::{DeviceId, RegistryId};
+use rookery_engine::domain::kind::Kind;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::queue::copies::each_partition;
 use rookery_engine::domain::timestamp::Timestamp;
@@ -29,7 +31,7 @@ pub(super) type OwnMarks = BTreeMap<u16, AlarmMark>;
 #[derive(Default)]
 struct DraftedDevice {
     alarms: DeviceAlarms,
-    /// The positions of the observations since its last step, each of which has only noted a key's newest time.
+    /// The positions of the observations since its last step, each of which has only noted a key's newest reading.
     without_steps: Vec<(AlarmKey, usize)>,
 }
 
@@ -129,7 +131,24 @@ impl<'a> AlarmDraft<'a> {
             return false;
         }
         mark.pass(position, message.at, self.now);
-        self.observe(partition, device, reading.observation(message.at, b""), &record.body)
+        let mut seen = reading.observation(message.at, b"");
+        if !envelope.is_from_spool() && self.is_reviewed_state(&message.topic) {
+            seen.source = AlarmSource::RejectedState;
+        }
+        self.observe(partition, device, seen, &record.body)
+    }
+
+    /// Whether reviews read the stored state of this topic.
+    fn is_reviewed_state(&self, topic: &[u8]) -> bool {
+        let parse = |topic| CanonicalTopic::parse(topic, &RegistryId::new(self.output.space.as_str())).ok();
+        self.output.intake.has_reviewable_topics()
+            && self.catalog.has(Gate::ALARM_KEYS)
+            && str::from_utf8(topic).ok().and_then(parse).is_some_and(|it| it.kind() == Some(Kind::State))
+    }
+
+    fn is_review_due(&self, partition: u16, device: &DeviceId) -> bool {
+        let due = self.stored.and_then(|alarms| alarms.due_review(partition));
+        due.is_some_and(|due| due.all.is_some() || due.devices.contains_key(device))
     }
 
     /// Adds the next pending or muted alarms of a partition that were due by `until`. Returns whether there were any.
@@ -174,7 +193,11 @@ impl<'a> AlarmDraft<'a> {
         fields: &[u8],
     ) -> bool {
         let before = self.devices.get(device).map(|it| &it.alarms).or_else(|| self.stored?.get(device));
-        if before.is_none() && seen.verdict != AlarmVerdict::Raise {
+        // Otherwise one full output would leave a record for every healthy device.
+        let needs_record = seen.source == AlarmSource::RejectedState
+            && self.room == AlarmRoom::Free
+            && self.is_review_due(partition, device);
+        if before.is_none() && seen.verdict != AlarmVerdict::Raise && !needs_record {
             return false;
         }
         let before = before.cloned().unwrap_or_default();
@@ -218,7 +241,7 @@ impl<'a> AlarmDraft<'a> {
         let bytes = ALARM_BYTES + seen.labels.bytes() + seen.key.as_str().len() as u64;
         match (self.room, seen.source) {
             (AlarmRoom::Free, _) => {}
-            (AlarmRoom::Exhausted, AlarmSource::Queue) => {
+            (AlarmRoom::Exhausted, AlarmSource::Queue | AlarmSource::RejectedState) => {
                 let can_review =
                     self.catalog.has(Gate::ALARM_KEYS) && self.output.intake.has_reviewable_topics();
                 self.refused_partitions |= u64::from(can_review) << partition;

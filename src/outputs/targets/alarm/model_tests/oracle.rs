@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_engine::domain::alarm::event::AlarmEventKind;
+use rookery_engine::domain::alarm::event::{AlarmClearReason, AlarmEventKind};
 use rookery_engine::domain::alarm::{AlarmLabels, AlarmState};
 use rookery_engine::domain::catalog::{AlarmFilter, Catalog, ChangedAlarm, Event};
 use rookery_engine::domain::timestamp::Timestamp;
 
-use super::{DEVICES, ModelStep, PROBES, ProbeReading, RuleSettings, RuleShape};
+use super::{DEVICES, ModelStep, PROBES, ProbeReading, RuleSettings, RuleShape, StateFate};
 
 /// What a key must have once the work has drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,6 +27,10 @@ struct OracleKey {
     newest: Option<ProbeReading>,
     /// Whether the stored state has the newest reading.
     is_stored: bool,
+    /// Whether the rule certainly knows that the stored state is stale, so that no review changes the alarm.
+    is_state_stale: bool,
+    /// Whether a review has raised the alarm for the newest reading, and nothing has changed since.
+    is_raised_by_review: bool,
     /// Whether the rule has certainly had an alarm for the key, and must ignore late readings.
     has_had_alarm: bool,
     /// Whether a person has cleared the alarm, and no later reading has certainly counted.
@@ -66,9 +70,7 @@ impl AlarmOracle {
     /// `is_idle` says whether the rule had finished its queue before the step.
     pub fn follow(&mut self, step: &ModelStep, cleared: &[ChangedAlarm], is_idle: bool, now: Timestamp) {
         match *step {
-            ModelStep::Publish { device, ref readings, is_rejected } => {
-                self.publish(device, readings, is_rejected)
-            }
+            ModelStep::Publish { device, ref readings, fate } => self.publish(device, readings, fate),
             ModelStep::Edit(settings) => {
                 let has_other_keys =
                     !self.shape.is_batched && settings.states_key != self.settings.states_key;
@@ -92,7 +94,7 @@ impl AlarmOracle {
                 let is_settled = is_idle && !self.devices[device].has_changed;
                 for alarm in cleared {
                     let key = &mut self.devices[device].keys[alarm.key.as_str().parse::<usize>().unwrap()];
-                    key.is_cleared = true;
+                    (key.is_cleared, key.is_state_stale, key.is_raised_by_review) = (true, false, false);
                     if key.expected == Expectation::Alarm {
                         key.expected = if is_settled { Expectation::Dismissed } else { Expectation::Unknown };
                     }
@@ -108,14 +110,15 @@ impl AlarmOracle {
         reading.celsius > self.devices[device].limit.unwrap_or(self.settings.limit)
     }
 
-    fn publish(&mut self, number: usize, readings: &[ProbeReading], is_rejected: bool) {
+    fn publish(&mut self, number: usize, readings: &[ProbeReading], fate: StateFate) {
         let (RuleShape { takes_states, is_batched }, device) = (self.shape, self.devices[number]);
         if device.is_disabled {
             return;
         }
         for (probe, mut key) in device.keys.into_iter().enumerate() {
+            key.is_raised_by_review = false;
             // A batch replaces the stored state of all probes, perhaps before a review has seen it.
-            if key.is_stored && is_batched && !is_rejected {
+            if key.is_stored && is_batched && fate == StateFate::Stored {
                 key.is_stored = false;
                 key.expected = if device.has_changed { Expectation::Unknown } else { key.expected };
             }
@@ -124,19 +127,27 @@ impl AlarmOracle {
                 let newest_s = key.newest.filter(|_| is_batched).map(|it| it.time_s);
                 if newest_s.is_none_or(|newest_s| reading.time_s >= newest_s) {
                     let is_bad = self.is_bad(number, reading);
-                    // A review of an older state may still come, and a repeated reading undoes no clear.
+                    let settled = (!device.has_changed).then_some(key.expected);
+                    let starts_alarm = is_bad && settled == Some(Expectation::NoAlarm);
+                    // A review may find the state before an expired one, and a repeated reading undoes no clear.
                     let is_open = device.is_outside
-                        || (takes_states && is_rejected && device.has_changed)
+                        || (fate == StateFate::Expired && !starts_alarm)
                         || (is_bad && key.is_cleared && newest_s == Some(reading.time_s));
+                    key.is_state_stale = !is_open
+                        && fate != StateFate::Stored
+                        && (is_bad || key.is_state_stale || settled == Some(Expectation::Alarm));
                     key.expected = match is_bad {
-                        _ if is_open && key.expected == Expectation::Dismissed && !device.has_changed => {
+                        _ if is_open
+                            && settled == Some(Expectation::Dismissed)
+                            && fate != StateFate::Expired =>
+                        {
                             key.expected
                         }
                         _ if is_open => Expectation::Unknown,
                         true => Expectation::Alarm,
                         false => Expectation::NoAlarm,
                     };
-                    (key.newest, key.is_stored) = (Some(reading), takes_states && !is_rejected);
+                    (key.newest, key.is_stored) = (Some(reading), takes_states && fate == StateFate::Stored);
                 } else if key.expected == Expectation::NoAlarm
                     && !key.has_had_alarm
                     && own().any(|it| self.is_bad(number, it))
@@ -154,10 +165,13 @@ impl AlarmOracle {
         for (probe, mut key) in self.devices[number].keys.into_iter().enumerate() {
             let Some(reading) = key.newest else { continue };
             key.has_had_alarm &= !may_end_alarms;
+            key.is_state_stale &= is_settled && !may_end_alarms;
+            key.is_raised_by_review = false;
             key.expected = match (key.is_stored, self.is_bad(number, reading)) {
                 (true, false) => Expectation::NoAlarm,
                 (true, true) if !key.is_cleared => Expectation::Alarm,
                 (true, true) if key.expected == Expectation::Dismissed && !may_end_alarms => key.expected,
+                _ if key.is_state_stale => key.expected,
                 _ if !self.shape.takes_states && is_settled && !may_end_alarms => key.expected,
                 _ => Expectation::Unknown,
             };
@@ -170,12 +184,44 @@ impl AlarmOracle {
         if std::mem::replace(&mut self.is_paused, is_paused) && !is_paused && self.shape.takes_states {
             for device in &mut self.devices {
                 device.has_changed = true;
-                let outdated = device.keys.iter_mut().filter(|it| it.newest.is_some() && !it.is_stored);
+                let outdated = device
+                    .keys
+                    .iter_mut()
+                    .filter(|it| it.newest.is_some() && !it.is_stored && !it.is_state_stale);
                 outdated
                     .filter(|it| it.expected == Expectation::NoAlarm)
                     .for_each(|it| it.expected = Expectation::Unknown);
             }
         }
+    }
+
+    /// Timers and reviews must not overtake the queue. The list would end up right, but somebody would be paged.
+    pub fn check_causes(&mut self, step: &ModelStep, events: &[Event]) {
+        for event in events {
+            let Event::Alarm(notice) = event else { continue };
+            let device =
+                &mut self.devices[DEVICES.iter().position(|id| *id == notice.device.as_str()).unwrap()];
+            let key = &mut device.keys[notice.key.as_str().parse::<usize>().unwrap()];
+            match (notice.kind, step) {
+                (AlarmEventKind::Raised, ModelStep::RunTimers) => {
+                    let is_good = key.expected == Expectation::NoAlarm && !device.has_changed;
+                    assert!(!is_good, "a timer has raised a good key: {notice:?}");
+                }
+                (AlarmEventKind::Raised, ModelStep::Review { .. }) => {
+                    key.is_raised_by_review =
+                        key.expected == Expectation::Alarm && key.is_stored && !self.shape.is_batched;
+                }
+                (AlarmEventKind::Cleared(AlarmClearReason::Condition, _), _) => {
+                    assert!(!key.is_raised_by_review, "an older reading has undone a review: {notice:?}");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub fn check_no_alarms(catalog: &Catalog) {
+        let states = alarm_states(catalog);
+        assert!(states.is_empty(), "good readings have left {states:?}");
     }
 
     pub fn check_events(&mut self, catalog: &Catalog, events: Vec<Event>, now: Timestamp) {
@@ -203,12 +249,7 @@ impl AlarmOracle {
     }
 
     pub fn check_drained(&mut self, catalog: &Catalog, has_waited_for_timers: bool, now: Timestamp) {
-        let mut states = BTreeMap::new();
-        for state in [AlarmState::Pending, AlarmState::Raised, AlarmState::Acknowledged, AlarmState::Muted] {
-            let listed = catalog
-                .selected_alarms(&AlarmFilter { state: Some(state), ..AlarmFilter::default() }, |_| true);
-            states.extend(listed.map(|it| ((it.device.id.to_string(), it.key.to_string()), state)));
-        }
+        let states = alarm_states(catalog);
         for (id, device) in DEVICES.into_iter().zip(&mut self.devices) {
             device.has_changed = false;
             let (is_muted, is_excluded) = (now < device.muted_until, device.is_outside || device.is_disabled);
@@ -234,4 +275,15 @@ impl AlarmOracle {
         let loaded = Catalog::from_records(catalog.stamp(), catalog.records()).unwrap();
         assert!(loaded == *catalog, "a snapshot has lost something");
     }
+}
+
+/// By device and key.
+fn alarm_states(catalog: &Catalog) -> BTreeMap<(String, String), AlarmState> {
+    let mut states = BTreeMap::new();
+    for state in [AlarmState::Pending, AlarmState::Raised, AlarmState::Acknowledged, AlarmState::Muted] {
+        let listed =
+            catalog.selected_alarms(&AlarmFilter { state: Some(state), ..AlarmFilter::default() }, |_| true);
+        states.extend(listed.map(|it| ((it.device.id.to_string(), it.key.to_string()), state)));
+    }
+    states
 }

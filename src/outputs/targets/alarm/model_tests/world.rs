@@ -15,7 +15,9 @@ use rookery_engine::domain::id::{DeviceId, OperationId, RegistryId};
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::output::Output;
 use rookery_engine::domain::principal::SpaceId;
-use rookery_engine::domain::queue::envelope::{AppendPosition, Envelope};
+use rookery_engine::domain::queue::envelope::{
+    AppendPosition, Envelope, MessageIdGenerator, MessageIdSource,
+};
 use rookery_engine::domain::queue::{QueueId, QueuedMessage};
 use rookery_engine::domain::timestamp::Timestamp;
 use rookery_engine::mqtt::qos::QoS;
@@ -24,7 +26,7 @@ use serde_json::json;
 
 use super::super::draft::{AlarmDraft, AlarmPlan, OwnMarks};
 use super::super::review::ReviewScan;
-use super::{DEVICES, ModelStep, ProbeReading, RuleSettings, RuleShape, START};
+use super::{DEVICES, ModelStep, ProbeReading, RuleSettings, RuleShape, START, StateFate};
 use crate::definition::Definition;
 use crate::record::{OutputRecord, Renderer};
 use crate::targets::contract::BatchEntry;
@@ -61,6 +63,9 @@ impl RendererCache {
                 (keys["alarm"]["key"], keys["alarm"]["time"]) = (json!("item.probe"), json!("item.at"));
             } else if settings.states_key {
                 keys["alarm"]["key"] = json!("levels[3]");
+            }
+            if settings.merges_keys {
+                keys["alarm"]["key"] = json!("levels[1]");
             }
             let space = SpaceId::Registry(registry());
             Arc::new(Renderer::new(Arc::new(Definition::read(&keys, &space).unwrap()), space, String::new()))
@@ -135,9 +140,7 @@ impl<'a> AlarmWorld<'a> {
     /// Returns the alarms that a person has cleared.
     pub fn take_step(&mut self, step: &ModelStep) -> Vec<ChangedAlarm> {
         match *step {
-            ModelStep::Publish { device, ref readings, is_rejected } => {
-                self.publish(device, readings, is_rejected)
-            }
+            ModelStep::Publish { device, ref readings, fate } => self.publish(device, readings, fate),
             ModelStep::Repeat(_) => unreachable!("the run turns this into a message"),
             ModelStep::Edit(settings) => self.edit(settings),
             ModelStep::SetLimit(device, max) => {
@@ -169,18 +172,12 @@ impl<'a> AlarmWorld<'a> {
             }
             ModelStep::Clear(device) => return self.by_hand(device, AlarmAction::Clear),
             ModelStep::Pause(is_paused) => self.pause(is_paused),
-            ModelStep::DeliverLateCommand => {
-                if let Some(batch) = self.late_commands.pop() {
-                    let command = Command::ChangeAlarms(AlarmChange::Observe(batch));
-                    let _may_be_fenced =
-                        self.catalog.apply(self.catalog.applied_index() + 1, command, &mut self.events);
-                }
-            }
+            ModelStep::DeliverLateCommand => self.deliver_late_command(),
             ModelStep::ChangeLeader => self.restart(),
             ModelStep::Drain { waits_for_timers } => self.drain(waits_for_timers),
             _ if self.rule().is_paused => {}
             ModelStep::Process { count, is_late, acknowledges } => self.process(count, is_late, acknowledges),
-            ModelStep::Review => drop(self.review()),
+            ModelStep::Review { is_late } => drop(self.review(is_late)),
             ModelStep::RunTimers => self.run_timers(),
         }
         Vec::new()
@@ -192,6 +189,14 @@ impl<'a> AlarmWorld<'a> {
 
     fn apply(&mut self, command: Command) -> Outcome {
         self.catalog.apply(self.catalog.applied_index() + 1, command, &mut self.events).unwrap()
+    }
+
+    fn deliver_late_command(&mut self) {
+        if let Some(batch) = self.late_commands.pop() {
+            let command = Command::ChangeAlarms(AlarmChange::Observe(batch));
+            let _may_be_fenced =
+                self.catalog.apply(self.catalog.applied_index() + 1, command, &mut self.events);
+        }
     }
 
     pub fn edit(&mut self, settings: RuleSettings) {
@@ -273,7 +278,7 @@ impl<'a> AlarmWorld<'a> {
         }));
     }
 
-    fn publish(&mut self, device: usize, readings: &[ProbeReading], is_rejected: bool) {
+    fn publish(&mut self, device: usize, readings: &[ProbeReading], fate: StateFate) {
         let id = DEVICES[device];
         if self.catalog.device(id).unwrap().is_disabled {
             return;
@@ -286,16 +291,17 @@ impl<'a> AlarmWorld<'a> {
         };
         let topic =
             format!("$devices/{id}/{}/{subtopic}", if self.shape.takes_states { "state" } else { "events" });
-        if self.shape.takes_states && !is_rejected {
+        if self.shape.takes_states && fate == StateFate::Stored {
             self.store(&topic, payload.clone());
         }
         let place = AppendPosition { term: 1, number: self.queue.len() as u64 };
+        let source = match self.shape.takes_states && fate != StateFate::Rejected {
+            true => MessageIdSource::Partition(0),
+            false => MessageIdSource::Node(1),
+        };
+        let (_, envelope) = MessageIdGenerator::default().next(source, self.now, Some(&DeviceId::new(id)));
         self.queue.push(QueuedMessage {
-            envelope: Some(Box::new(Envelope {
-                device: Some(DeviceId::new(id)),
-                place,
-                ..Envelope::default()
-            })),
+            envelope: Some(Box::new(Envelope { place, ..envelope })),
             ..QueuedMessage::new(self.now, topic.into(), QoS::AtLeastOnce, Bytes::new(), payload.into())
         });
     }
@@ -340,7 +346,7 @@ impl<'a> AlarmWorld<'a> {
     }
 
     /// Takes the next step of a round. Returns whether a review is due.
-    fn review(&mut self) -> bool {
+    fn review(&mut self, is_late: bool) -> bool {
         let rule = self.rule();
         self.leader.review = match self.leader.review.take() {
             None => {
@@ -356,9 +362,14 @@ impl<'a> AlarmWorld<'a> {
                 scan.advance(&self.catalog, self.now, || false);
                 Some(ReviewStage::Scanned(scan, self.queue.len()))
             }
-            Some(ReviewStage::Scanned(mut scan, end)) if self.head >= end => {
+            Some(ReviewStage::Scanned(mut scan, end)) if self.head >= end || scan.results.is_empty() => {
                 let (count, plan) = self.plan(|draft| scan.fill(draft));
-                self.write(plan);
+                if is_late {
+                    self.late_commands.extend(plan.batch);
+                    self.leader.marks.clear();
+                } else {
+                    self.write(plan);
+                }
                 assert!(scan.remove_stored(count) && scan.is_finished);
                 None
             }
@@ -383,7 +394,12 @@ impl<'a> AlarmWorld<'a> {
         while !self.is_idle() {
             self.process(100, false, true);
         }
-        while self.review() {}
+        while self.review(false) {
+            // This is the worst moment for it.
+            if matches!(self.leader.review, Some(ReviewStage::Scanned(..))) {
+                self.deliver_late_command();
+            }
+        }
         self.pass(if waits_for_timers { 10 } else { 0 });
         self.run_timers();
     }
