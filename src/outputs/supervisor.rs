@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::definition::split::target_of;
 use crate::health::OutputHealth;
 use crate::host::OutputHost;
-use crate::runner::{self, RunnerAssignment, RunnerOrders};
+use crate::runner::{self, RunnerAssignment, RunnerOrders, RunnerSchedule};
 
 /// How often partition leadership is polled while any output exists.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,6 +40,7 @@ struct Supervised {
 struct Supervisor {
     host: Arc<OutputHost>,
     health: HealthTable,
+    schedule: Arc<RunnerSchedule>,
     outputs: BTreeMap<QueueId, Supervised>,
 }
 
@@ -50,7 +51,7 @@ pub(crate) async fn supervise(
     mut is_stopping: watch::Receiver<bool>,
 ) {
     let mut changes = host.environment.catalog.watch_outputs();
-    let mut supervisor = Supervisor { host, health, outputs: BTreeMap::new() };
+    let mut supervisor = Supervisor { host, health, schedule: Arc::default(), outputs: BTreeMap::new() };
     supervisor.follow_catalog();
     loop {
         supervisor.assign();
@@ -124,13 +125,13 @@ impl Supervisor {
                     let (sender, orders) = watch::channel(wanted);
                     let (host, output) = (Arc::clone(&self.host), Arc::clone(&it.output));
                     let health = Arc::clone(&self.health.lock()[&output.id]);
-                    let before = it.runner.take();
+                    let (schedule, before) = (Arc::clone(&self.schedule), it.runner.take());
                     it.orders = Some((epoch, sender));
                     it.runner = Some(tokio::spawn(task::essential("output", async move {
                         if let Some(before) = before {
                             let _ended = before.await;
                         }
-                        runner::run(RunnerAssignment { host, output, epoch, health, orders }).await;
+                        runner::run(RunnerAssignment { host, output, epoch, health, schedule, orders }).await;
                     })));
                 }
                 (None, _) => {}

@@ -3,18 +3,32 @@
 //! A turn lasts for [`TURN`], plus the rest of the message that is being rendered. Batches that have used up a turn
 //! queue behind each other, so an output with little work waits for about one turn however many others have a backlog.
 //! A turn also holds memory for its expressions, so that the number of threads does not decide the node's peak.
+//!
+//! Handing a few messages to another thread costs more than evaluating them, so [`ShortTurns`] stay on their thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rookery_engine::budget::MemoryBudget;
 use rookery_engine::budget::queue::ReservationQueue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::budget::{BYTES_MAX, with_peak_bytes};
+use crate::pace::now;
 
 pub(crate) const TURN: Duration = Duration::from_millis(10);
+/// The length of a turn on a thread that does I/O.
+pub(crate) const SHORT_TURN: Duration = Duration::from_millis(1);
+/// The most payload in a batch that begins with a short turn.
+const SHORT_TURN_BYTES_MAX: usize = 16 * 1024;
+/// How many turns in a row must have been short before the next one is expected to be.
+const SHORT_TURNS_NEEDED: usize = 16;
+/// After a short turn has overrun, the node has none for this many times as long. That bounds the time for which
+/// expensive messages can delay I/O, however many outputs get them.
+const OVERRUN_PAUSE_FACTOR: u32 = 20;
 
 /// Decoding can turn a payload into values of this many times its size.
 const VALUES_PER_PAYLOAD: usize = 32;
@@ -62,11 +76,27 @@ impl ValueMemory {
     }
 }
 
+/// Counts an output's latest turns that took less than [`SHORT_TURN`].
+#[derive(Default)]
+pub(crate) struct ShortTurns(AtomicUsize);
+
+impl ShortTurns {
+    pub fn is_expected(&self, payload_bytes: usize) -> bool {
+        payload_bytes <= SHORT_TURN_BYTES_MAX && self.0.load(Ordering::Relaxed) >= SHORT_TURNS_NEEDED
+    }
+
+    pub fn note(&self, spent: Duration) {
+        let count = if spent < SHORT_TURN { self.0.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
+        self.0.store(count, Ordering::Relaxed);
+    }
+}
+
 /// The rendering threads of a node.
 pub(crate) struct RenderThreads {
     running: TurnQueue,
     backlogged: TurnQueue,
     memory: ReservationQueue,
+    short_turns_from: Mutex<Instant>,
 }
 
 impl RenderThreads {
@@ -75,7 +105,25 @@ impl RenderThreads {
             running: TurnQueue::default(),
             backlogged: TurnQueue::default(),
             memory: ReservationQueue::new(budget),
+            short_turns_from: Mutex::new(now()),
         }
+    }
+
+    pub fn allows_short_turns(&self) -> bool {
+        *self.short_turns_from.lock() <= now()
+    }
+
+    /// Runs a short turn that needs `memory_bytes` on the calling thread.
+    pub async fn run_here<T>(&self, memory_bytes: usize, work: impl FnOnce() -> T) -> T {
+        let _admitted = self.memory.admit(memory_bytes as u64).await;
+        let started = now();
+        let result = work();
+        let spent = now() - started;
+        if spent >= SHORT_TURN {
+            let mut from = self.short_turns_from.lock();
+            *from = (*from).max(now() + spent * OVERRUN_PAUSE_FACTOR);
+        }
+        result
     }
 
     /// Runs one turn that needs `memory_bytes`. `None` if the node is stopping.
@@ -103,6 +151,31 @@ impl RenderThreads {
 mod tests {
     use super::*;
     use crate::budget::Budget;
+
+    #[test]
+    fn only_small_batches_of_a_consistently_fast_output_stay_on_their_thread() {
+        let turns = ShortTurns::default();
+        for _ in 0..2 {
+            for _ in 0..SHORT_TURNS_NEEDED {
+                assert!(!turns.is_expected(10));
+                turns.note(SHORT_TURN / 2);
+            }
+            assert!(turns.is_expected(10) && !turns.is_expected(SHORT_TURN_BYTES_MAX + 1));
+            turns.note(SHORT_TURN);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_short_turn_that_overruns_pauses_those_of_all_outputs() {
+        let (threads, started) = (RenderThreads::new(&Arc::default()), now());
+        assert!(threads.allows_short_turns());
+        let overrun = || {
+            let until = now() + SHORT_TURN;
+            while now() < until {}
+        };
+        threads.run_here(1, overrun).await;
+        assert!(*threads.short_turns_from.lock() >= started + SHORT_TURN * OVERRUN_PAUSE_FACTOR);
+    }
 
     #[tokio::test]
     async fn a_turn_holds_what_the_values_of_its_output_take() {

@@ -90,6 +90,8 @@ pub(crate) struct Definition {
     pub alarm: Option<AlarmDefinition>,
     pub format: RecordFormat,
     pub batch: BatchLimits,
+    /// Whether batches start at multiples of `batch.wait`, together with those of the node's other alarm rules.
+    pub has_aligned_batches: bool,
     pub parallel: usize,
     pub timeout: Duration,
     pub retry: Option<BoundedRetry>,
@@ -97,6 +99,16 @@ pub(crate) struct Definition {
     pub queue: QueueLimits,
     pub stated_limits: StatedLimits,
     pub target: TargetKeys,
+}
+
+/// The defaults of `batch.messages`, and of `batch.wait` in milliseconds.
+fn batch_defaults(format: RecordFormat, is_alarm: bool) -> (u64, u64) {
+    match format {
+        RecordFormat::Trigger => (1, SECOND_MS),
+        // Each batch costs a read barrier, and any change in it one of the rule's 20 commands a second.
+        _ if is_alarm => (10_000, 100),
+        _ => (1000, 20),
+    }
 }
 
 impl Definition {
@@ -127,17 +139,15 @@ impl Definition {
             TargetKeys::Child(_) | TargetKeys::Republish(_) | TargetKeys::Alarm(_) => 4,
             _ => 16,
         };
-        let (messages, wait_ms) = match format {
-            RecordFormat::Trigger => (1, SECOND_MS),
-            // Each batch costs a read barrier, and any change in it one of the rule's 20 commands a second.
-            _ if alarm.is_some() => (10_000, 100),
-            _ => (1000, 20),
-        };
+        let (messages, wait_ms) = batch_defaults(format, alarm.is_some());
         let batch = BatchLimits {
             messages: number("batch.messages", keys.batch.messages, messages, 1..=10_000)? as usize,
             bytes: size("batch.bytes", keys.batch.bytes.as_ref(), 1 << 20, 1..=16 << 20)? as usize,
             wait: time("batch.wait", keys.batch.wait.as_deref(), wait_ms, 0..=HOUR_MS)?,
         };
+        let states_batch =
+            keys.batch.messages.is_some() || keys.batch.bytes.is_some() || keys.batch.wait.is_some();
+        let has_aligned_batches = alarm.is_some() && !states_batch;
         let retry = keys.retry.as_ref().map(|retry| {
             let attempts =
                 retry.attempts.ok_or_else(|| InvalidKey::new("retry.attempts", "must be given"))?;
@@ -180,6 +190,7 @@ impl Definition {
             alarm,
             format,
             batch,
+            has_aligned_batches,
             parallel: number("parallel", keys.parallel, parallel, 1..=64)? as usize,
             timeout: time("timeout", keys.timeout.as_deref(), 30_000, 10..=HOUR_MS)?,
             retry: retry.transpose()?,

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::doubt::{PROBES_MAX, RecordDoubt};
 use super::read_ahead::{ArrivingPage, LaneReads, MESSAGE_OVERHEAD_BYTES, PageLimits, PageMemory};
 use super::suspects::{Suspects, Suspicion};
+use super::ticks::Ticks;
 use crate::definition::BatchLimits;
 use crate::record::device_of;
 use crate::targets::contract::RecordOutcome;
@@ -169,11 +170,30 @@ pub(super) struct Lanes {
     /// The partitions whose last page did not fit into the pool. The first [`OVERDRAWN_LANES_MAX`] may keep that page
     /// with an overdraft. The others have dropped it, and read it again in this order.
     overdrawn: VecDeque<u16>,
+    /// If set, a batch is due at the next tick.
+    ticks: Option<Ticks>,
+    /// See [`Self::take_progress`].
+    has_progress: bool,
 }
 
 impl Lanes {
     pub fn new(is_strictly_ordered: bool) -> Self {
         Self { is_strictly_ordered, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn aligned_to(self, ticks: Option<Ticks>) -> Self {
+        Self { ticks, ..self }
+    }
+
+    /// `None` unless batches are aligned.
+    pub fn next_tick(&self, now: Instant) -> Option<Instant> {
+        self.ticks.map(|ticks| ticks.after(now))
+    }
+
+    /// Whether a message was finished since the last call.
+    pub fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.has_progress)
     }
 
     /// Changes whenever a lane may have ended.
@@ -306,9 +326,11 @@ impl Lanes {
         let hold_due = idle.flat_map(|lane| &lane.holds).map(|hold| hold.due).min();
         let mut free: Vec<_> = self.lanes.values_mut().filter(|lane| lane.can_lend()).collect();
         free.sort_by_key(|lane| lane.waiting[0].read_at);
-        let Some(due) = free.first().map(|lane| lane.waiting[0].read_at + limits.wait) else {
+        let Some(oldest) = free.first().map(|lane| lane.waiting[0].read_at) else {
             return hold_due.map_or(Gathered::Nothing, Gathered::Until);
         };
+        let latest = oldest + limits.wait;
+        let due = self.ticks.map_or(latest, |ticks| ticks.after(oldest).min(latest));
         if is_one_by_one {
             free.truncate(1);
         } else if now < due {
@@ -355,6 +377,7 @@ impl Lanes {
         if was_overdrawn && lane.reads.covers(lane.weight) {
             self.overdrawn.retain(|partition| *partition != done.lane.partition);
         }
+        self.has_progress = true;
         is_idle
     }
 

@@ -85,6 +85,20 @@ fn a_lane_is_in_one_batch_at_a_time_and_acknowledges_only_what_is_done() {
 }
 
 #[test]
+fn an_aligned_batch_is_due_at_the_next_tick_unless_it_is_full() {
+    let now = Instant::now();
+    let tick = now + LIMITS.wait / 4;
+    let mut lanes = Lanes::default().aligned_to(Some(Ticks::new(tick, LIMITS.wait)));
+    lanes.set_partitions(0b11);
+    let asked = read(&mut lanes);
+    feed(&mut lanes, &asked[..1], 0..1, now);
+    assert!(matches!(lanes.gather(LIMITS, false, now), Gathered::Until(due) if due == tick));
+    assert_eq!(places(&batch(&mut lanes, tick)), [(0, 0)]);
+    feed(&mut lanes, &asked[1..], 0..3, tick);
+    assert_eq!(places(&batch(&mut lanes, tick)), [(1, 0), (1, 1), (1, 2)]);
+}
+
+#[test]
 fn a_message_in_doubt_holds_back_its_publisher_or_a_strictly_ordered_lane() {
     let message = |device| {
         let empty = Bytes::new;

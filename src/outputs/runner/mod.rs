@@ -1,6 +1,7 @@
 //! Runs one output on this node: reads ahead in its [`lanes`], starts a [`delivery`] for each batch, and acknowledges
 //! the finished messages. [`read_ahead`] sizes the reads, and the output's [`progress`] decides whether it may borrow
-//! memory for them. Messages beyond that memory need [`turn_taking`] with other outputs.
+//! memory for them. Messages beyond that memory need [`turn_taking`] with other outputs. All runners of a
+//! node share one [`schedule`] of [`ticks`].
 //!
 //! A delivery begins with [`rendering`], within the output's [`memory`]. It tracks its [`pending`] records, and weighs
 //! the evidence for a record in [`doubt`]. After a rejection, [`suspects`] guide its search for the bad records.
@@ -14,8 +15,10 @@ mod pending;
 mod progress;
 mod read_ahead;
 mod rendering;
+mod schedule;
 mod shared;
 mod suspects;
+mod ticks;
 mod turn_taking;
 
 use std::collections::BTreeMap;
@@ -27,10 +30,9 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use rookery_egress::failure::SendFailure;
 use rookery_engine::domain::output::Output;
-use rookery_engine::domain::queue::command::{QueueChange, QueueCommand};
 use rookery_engine::domain::queue::copies::each_partition;
 use rookery_engine::store::queues::{PendingRequest, QueueRead};
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, interval, sleep, sleep_until, timeout};
 
@@ -40,6 +42,7 @@ use self::lanes::{Gathered, LaneId, LaneRead, Lanes};
 use self::memory::RecordMemory;
 use self::progress::Progress;
 use self::read_ahead::{ArrivingPage, PageMemory};
+pub(crate) use self::schedule::RunnerSchedule;
 use self::shared::RunnerState;
 use self::turn_taking::{OverdraftWait, RetryPause};
 use crate::definition::BatchLimits;
@@ -48,11 +51,11 @@ use crate::host::OutputHost;
 use crate::pace::now;
 use crate::record::Renderer;
 use crate::targets;
-use crate::turns::{TurnQueue, ValueMemory};
+use crate::turns::{ShortTurns, TurnQueue, ValueMemory};
 
-/// Acknowledgements are batched for this long, because each costs a Raft log entry. Messages delivered within this
-/// window may be sent again after a node failure.
-const ACKNOWLEDGE_WAIT: Duration = Duration::from_millis(200);
+/// A runner with aligned batches takes its pages this long before a batch, which leaves time to read the messages that
+/// were queued behind them.
+const READ_LEAD: Duration = Duration::from_millis(10);
 /// How long a stopping runner waits for responses, and then for its acknowledgements to commit.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 /// How often a runner with a loan or an overdraft checks whether other outputs need the memory.
@@ -76,16 +79,21 @@ pub(crate) struct RunnerAssignment {
     pub output: Arc<Output>,
     pub epoch: u64,
     pub health: Arc<OutputHealth>,
+    pub schedule: Arc<RunnerSchedule>,
     /// The runner stops when its sender is dropped.
     pub orders: watch::Receiver<RunnerOrders>,
 }
 
+/// The result of a lane's read, and when it arrived.
+type ReadResult = (LaneId, ArrivingPage, Instant);
+
 struct Runner {
     state: Arc<RunnerState>,
+    schedule: Arc<RunnerSchedule>,
     batches: JoinSet<()>,
     /// The queue reads in flight. There is at most one per lane, which bounds the `pages` channel.
     requests: BTreeMap<u16, PendingRequest>,
-    pages: mpsc::UnboundedSender<(LaneId, ArrivingPage)>,
+    pages: mpsc::UnboundedSender<ReadResult>,
     read_ahead: PageMemory,
     overdraft_wait: OverdraftWait,
     retry_pause: RetryPause,
@@ -121,7 +129,7 @@ async fn until_stopped(orders: &mut watch::Receiver<RunnerOrders>) {
 
 /// Fails if a batch has panicked.
 async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
-    let mut orders = assignment.orders.clone();
+    let (mut orders, schedule) = (assignment.orders.clone(), Arc::clone(&assignment.schedule));
     let state = tokio::select! {
         state = prepare(assignment) => Arc::new(state),
         () = until_stopped(&mut orders) => return Ok(()),
@@ -129,6 +137,7 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
     let (pages, mut answers) = mpsc::unbounded_channel();
     let mut runner = Runner {
         state: Arc::clone(&state),
+        schedule,
         batches: JoinSet::new(),
         requests: BTreeMap::new(),
         pages,
@@ -138,15 +147,22 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
         progress: Progress::Delivering(now()),
     };
     let mut background = state.target.run();
-    let mut acknowledge_at = None;
     let mut idle_checks = interval(IDLE_MAX);
     let mut skips = state.health.skips.subscribe();
     let mut partitions = 0;
     loop {
+        // One pass handles all that has happened so far.
+        let _was_notified = state.changed.notified().now_or_never();
+        while let Some(ended) = runner.batches.try_join_next() {
+            ended?;
+        }
+        while let Ok(result) = answers.try_recv() {
+            runner.add_page(result);
+        }
         let wanted = *orders.borrow_and_update();
         if std::mem::replace(&mut partitions, wanted.partitions) != wanted.partitions {
             // Acknowledge first, so that a partition's next leader does not resend finished messages.
-            runner.acknowledge();
+            runner.schedule.acknowledge_now(&state);
             state.lanes.lock().set_partitions(partitions);
             state.target.set_partitions(partitions);
             runner.requests.retain(|partition, _| partitions >> partition & 1 == 1);
@@ -163,19 +179,15 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             runner.read();
         }
         let batch_at = runner.start_batches();
-        if acknowledge_at.is_none() && state.lanes.lock().has_done() {
-            acknowledge_at = Some(now() + ACKNOWLEDGE_WAIT);
+        let has_done = state.lanes.lock().has_done();
+        if has_done {
+            runner.schedule.acknowledge_later(&state);
         }
         let loan_check_at = (runner.has_loan() || runner.is_overdrawn()).then(|| now() + LOAN_CHECK_INTERVAL);
-        let wake_at = [batch_at, acknowledge_at, loan_check_at, resume_at].into_iter().flatten().min();
+        let wake_at = [batch_at, loan_check_at, resume_at].into_iter().flatten().min();
+        let pages_at = state.lanes.lock().next_tick(now()).map(|tick| tick - READ_LEAD);
         tokio::select! {
-            Some(first) = answers.recv() => {
-                let (mut lanes, now) = (state.lanes.lock(), now());
-                let more = std::iter::from_fn(|| answers.try_recv().ok());
-                for (lane, page) in [first].into_iter().chain(more) {
-                    lanes.add_page(lane, page, now, &mut runner.read_ahead);
-                }
-            }
+            Some(result) = next_page(&mut answers, pages_at) => runner.add_page(result),
             charge = runner.overdraft_wait.until_granted() => runner.read_ahead.granted = Some(charge),
             Some(ended) = runner.batches.join_next() => ended?,
             () = state.changed.notified() => {}
@@ -189,9 +201,6 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             }
             changed = orders.changed() => if changed.is_err() { break },
         }
-        if acknowledge_at.take_if(|at| *at <= now()).is_some() {
-            runner.acknowledge();
-        }
     }
     tokio::select! {
         () = runner.stop(partitions) => {}
@@ -200,14 +209,27 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
     Ok(())
 }
 
+/// Pages that arrive before `earliest` do not wake the runner.
+async fn next_page(
+    answers: &mut mpsc::UnboundedReceiver<ReadResult>,
+    earliest: Option<Instant>,
+) -> Option<ReadResult> {
+    if let Some(earliest) = earliest.filter(|earliest| now() < *earliest) {
+        sleep_until(earliest).await;
+    }
+    answers.recv().await
+}
+
 /// Opens the target, and retries until that succeeds: the key for its secrets may be missing.
-async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAssignment) -> RunnerState {
+async fn prepare(assignment: RunnerAssignment) -> RunnerState {
+    let RunnerAssignment { host, output, epoch, health, schedule, .. } = assignment;
     let (trouble, mut backoff) = (OngoingFailure::new(&health), RETRY);
     loop {
         match targets::open(&host, &output, &health).await {
             Ok((definition, target, secrets)) => {
+                let ticks = definition.has_aligned_batches.then(|| schedule.ticks(definition.batch.wait));
                 let renderer = Renderer::new(definition, output.space.clone(), output.id.to_string());
-                let lanes = Lanes::new(target.transactional().is_some()).into();
+                let lanes = Lanes::new(target.transactional().is_some()).aligned_to(ticks).into();
                 let memory = RecordMemory::new(&host.memory);
                 let parallel = renderer.definition.parallel.min(target.parallel_max());
                 return RunnerState {
@@ -224,9 +246,10 @@ async fn prepare(RunnerAssignment { host, output, epoch, health, .. }: RunnerAss
                     requests: Arc::new(Semaphore::new(parallel)),
                     rendering: TurnQueue::default(),
                     values: ValueMemory::default(),
+                    short_turns: ShortTurns::default(),
                     pace: Arc::default(),
                     evidence: TargetEvidence::default(),
-                    changed: Notify::new(),
+                    changed: Arc::default(),
                     is_stopping: watch::Sender::new(false),
                 };
             }
@@ -242,8 +265,9 @@ impl Runner {
         host.memory.fit_into(host.environment.catalog.memory().latest());
         let is_failing = health.is_failing() || now() < pace.paused_until();
         let mut lanes = lanes.lock();
-        self.progress = self.progress.next(lanes.has_done(), is_failing, now());
-        if lanes.has_done() {
+        let has_progress = lanes.take_progress();
+        self.progress = self.progress.next(has_progress, is_failing, now());
+        if has_progress {
             self.retry_pause.note_progress();
         }
         // Half of the memory is for messages, and half for their records.
@@ -288,14 +312,25 @@ impl Runner {
         lanes.set_partitions(partitions);
     }
 
+    fn add_page(&mut self, (lane, page, arrived_at): ReadResult) {
+        self.state.lanes.lock().add_page(lane, page, arrived_at, &mut self.read_ahead);
+    }
+
     fn read(&mut self) {
-        let RunnerState { host, output, lanes, .. } = &*self.state;
+        let RunnerState { host, output, lanes, changed, .. } = &*self.state;
         let reads = lanes.lock().begin_reading(&mut self.read_ahead);
         for LaneRead { lane, from, limits } in reads {
             let (messages_max, bytes_max) = (limits.messages_max() as u32, limits.bytes_max() as u32);
             let read = QueueRead { queue: output.id, from, messages_max, bytes_max, waits: limits.waits };
             let (pages, overdraft) = (self.pages.clone(), Arc::clone(&host.memory.arriving_pages));
-            let pass_on = move |page| drop(pages.send((lane, ArrivingPage::new(page, limits, &overdraft))));
+            let changed = Arc::clone(changed);
+            let pass_on = move |page| {
+                let page = ArrivingPage::new(page, limits, &overdraft);
+                let is_urgent = page.is_urgent(limits);
+                if pages.send((lane, page, now())).is_ok() && is_urgent {
+                    changed.notify_one();
+                }
+            };
             self.requests.insert(lane.partition, host.environment.queues.read(lane.partition, read, pass_on));
         }
         self.overdraft_wait.update(&mut self.read_ahead);
@@ -318,22 +353,13 @@ impl Runner {
         None
     }
 
-    fn acknowledge(&self) {
-        let RunnerState { host, output, epoch, lanes, .. } = &*self.state;
-        let done = lanes.lock().take_done();
-        for (partition, ranges, at) in done {
-            let command = QueueCommand::Change(output.id, QueueChange::Acknowledge(ranges, at));
-            host.submit_in_background(partition, *epoch, vec![command]);
-        }
-    }
-
     /// Waits briefly for batches in flight, and acknowledges them. Anything unacknowledged is sent again later.
     async fn stop(&mut self, partitions: u64) {
         self.state.is_stopping.send_replace(true);
         self.overdraft_wait = OverdraftWait::default();
         let _late = timeout(STOP_WAIT, async { while self.batches.join_next().await.is_some() {} }).await;
         self.batches.shutdown().await;
-        self.acknowledge();
+        self.schedule.acknowledge_now(&self.state);
         let RunnerState { host, epoch, .. } = &*self.state;
         let applied = each_partition(partitions).map(|partition| host.submit(partition, *epoch, Vec::new()));
         let _late = timeout(STOP_WAIT, join_all(applied)).await;

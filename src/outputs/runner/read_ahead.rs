@@ -49,6 +49,11 @@ impl ArrivingPage {
         let excess = overdraft.try_take(weight - limits.weight);
         Self { page: page.filter(|_| excess.is_some()), weight, _excess: excess }
     }
+
+    /// Whether the runner must take the page at once: it may begin a backlog, or hold memory that others need.
+    pub fn is_urgent(&self, limits: PageLimits) -> bool {
+        !limits.waits || self.page.as_ref().is_none_or(|page| limits.is_reached_by(page))
+    }
 }
 
 impl PageLimits {
@@ -62,6 +67,10 @@ impl PageLimits {
 
     pub fn messages_max(self) -> usize {
         (self.bytes_max() / MESSAGE_OVERHEAD_BYTES).max(1)
+    }
+
+    fn is_reached_by(self, page: &QueuePage) -> bool {
+        page.messages.len() >= self.messages_max() || page.bytes() >= self.bytes_max()
     }
 }
 
@@ -96,10 +105,8 @@ impl LaneReads {
     /// Completes the read in flight.
     pub fn finish(&mut self, arrived: &ArrivingPage) {
         self.page_weight = arrived.weight;
-        self.has_backlog = self.in_flight.take().zip(arrived.page.as_ref()).is_some_and(|(limits, page)| {
-            page.messages.len() >= limits.messages_max()
-                || page.messages.iter().map(|message| message.bytes()).sum::<usize>() >= limits.bytes_max()
-        });
+        let read = self.in_flight.take().zip(arrived.page.as_ref());
+        self.has_backlog = read.is_some_and(|(limits, page)| limits.is_reached_by(page));
     }
 }
 

@@ -12,7 +12,7 @@ use super::memory::MemoryCharge;
 use super::shared::RunnerState;
 use crate::pace::now;
 use crate::record::OutputRecord;
-use crate::turns::TURN;
+use crate::turns::{SHORT_TURN, TURN};
 
 /// The records of a batch may exceed `batch.bytes`, which counts messages, by this factor.
 const RENDERED_BYTES_FACTOR: usize = 2;
@@ -49,6 +49,7 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
         body_bytes_left = body_bytes_left.min(state.memory.limit().div_ceil(2 * definition.parallel));
     }
     let payload_bytes = messages.iter().map(|it| it.message.payload.len()).max().unwrap_or(0);
+    let total_bytes = messages.iter().map(|it| it.message.payload.len()).sum();
     let mut batch = RenderedBatch {
         messages: Vec::with_capacity(messages.len()),
         rest: messages.into(),
@@ -60,12 +61,21 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
     // Held for the whole batch: interleaved batches would fill the memory before any of them is complete.
     let _admitted = state.rendering.enter().await;
     state.memory.until_free().await;
+    let threads = &state.host.render_threads;
     loop {
         let is_backlogged = batch.spent >= TURN;
         let shared = Arc::clone(state);
-        let turn = move || shared.values.measure(|| batch.take_turn(&shared));
+        let is_short = batch.spent.is_zero()
+            && state.short_turns.is_expected(total_bytes)
+            && threads.allows_short_turns();
+        let length = if is_short { SHORT_TURN } else { TURN };
+        let turn = move || shared.values.measure(|| batch.take_turn(&shared, length));
         let memory_bytes = TURN_BYTES_MAX + state.values.expected(payload_bytes);
-        batch = state.host.render_threads.run(is_backlogged, memory_bytes, turn).await?;
+        batch = if is_short {
+            threads.run_here(memory_bytes, turn).await
+        } else {
+            threads.run(is_backlogged, memory_bytes, turn).await?
+        };
         if let Some(bytes) = batch.uncovered_bytes.take() {
             if !batch.messages.is_empty() {
                 return Some(batch);
@@ -81,7 +91,7 @@ pub(super) async fn render(state: &Arc<RunnerState>, messages: Vec<LaneMessage>)
 }
 
 impl RenderedBatch {
-    fn take_turn(mut self, state: &RunnerState) -> Self {
+    fn take_turn(mut self, state: &RunnerState, length: Duration) -> Self {
         let catalog = state.host.environment.catalog.view();
         let bytes_max = self.charge.reserve(state.memory.free().min(TURN_BYTES_MAX));
         let started = now();
@@ -98,12 +108,13 @@ impl RenderedBatch {
             let body_bytes = rendered.records.iter().map(|record| record.body.len()).sum();
             self.body_bytes_left = self.body_bytes_left.saturating_sub(body_bytes);
             self.messages.push(rendered);
-            if bytes >= bytes_max || self.body_bytes_left == 0 || now() - started >= TURN {
+            if bytes >= bytes_max || self.body_bytes_left == 0 || now() - started >= length {
                 break;
             }
         }
         self.charge.add(bytes);
         self.spent += now() - started;
+        state.short_turns.note(self.spent);
         self
     }
 }

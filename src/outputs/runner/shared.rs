@@ -17,7 +17,7 @@ use crate::host::OutputHost;
 use crate::pace::{Pace, now};
 use crate::record::Renderer;
 use crate::targets::contract::OutputTarget;
-use crate::turns::{TurnQueue, ValueMemory};
+use crate::turns::{ShortTurns, TurnQueue, ValueMemory};
 
 /// A longer pause shows in the status even if no message is failing. Shorter pauses are ordinary throttling.
 const UNREPORTED_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -41,10 +41,11 @@ pub(super) struct RunnerState {
     /// The batches that are being rendered.
     pub rendering: TurnQueue,
     pub values: ValueMemory,
+    pub short_turns: ShortTurns,
     pub pace: Arc<Pace>,
     pub evidence: TargetEvidence,
-    /// Tells the runner that its lanes have changed.
-    pub changed: Notify,
+    /// Tells the runner that its lanes have changed, or that a page cannot wait.
+    pub changed: Arc<Notify>,
     /// Becomes true when no further attempt may begin.
     pub is_stopping: watch::Sender<bool>,
 }
