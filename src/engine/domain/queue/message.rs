@@ -1,5 +1,6 @@
 //! A message in a queue.
 
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -74,7 +75,11 @@ impl QueuedMessage {
 
     /// The message ID that outputs expose: 18 hex digits (U-I1).
     pub fn id(&self) -> String {
-        format!("{:016x}{:02x}", self.at.nanoseconds, self.envelope.as_ref().map_or(0, |it| it.suffix))
+        // Each output makes the ID of each message, and `format!` would grow its string twice.
+        let mut id = String::with_capacity(18);
+        let suffix = self.envelope.as_ref().map_or(0, |it| it.suffix);
+        write!(id, "{:016x}{suffix:02x}", self.at.nanoseconds).expect("a string accepts any text");
+        id
     }
 
     /// The size that counts toward a queue's byte limit.
