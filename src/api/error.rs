@@ -55,6 +55,12 @@ pub enum ApiError {
     /// A lower session expiry or queue limit has this effect, and the caller has not allowed it.
     #[error("the lower expiry or limit {0}; to allow that, use --discard (`discard` in the API)")]
     Discards(String),
+    /// A gateway's child would get this name, and the caller has not allowed that.
+    #[error(
+        "the device reports through a gateway, and its reports will stop unless the gateway identifies it as {0:?}; \
+         to rename it anyway, add --discard (the header `Discard: true` in the API)"
+    )]
+    RenamesChild(String),
     /// The caller lacks the required role.
     #[error("{0}")]
     Denied(String),
@@ -126,7 +132,9 @@ impl ApiError {
             Self::Invalid(_) => Code::InvalidArgument,
             Self::Rejected(rejection) => code_of_rejection(rejection),
             Self::Publish(error) => code_of_publish_error(error),
-            Self::OperationDone { .. } | Self::NoDocument | Self::Discards(_) => Code::FailedPrecondition,
+            Self::OperationDone { .. } | Self::NoDocument | Self::Discards(_) | Self::RenamesChild(_) => {
+                Code::FailedPrecondition
+            }
             Self::OtherFolder { .. } => Code::AlreadyExists,
             Self::Denied(_) | Self::NeedsGlobalAdmin(_) => Code::PermissionDenied,
             Self::Revoked => Code::Unauthenticated,
@@ -217,7 +225,9 @@ impl From<ApiError> for Status {
         match error {
             ApiError::Invalid(violations) => with_detail(code, message, bad_request(violations)),
             ApiError::Publish(PublishError::NotAllowed { .. }) => topic_not_allowed(message),
-            ApiError::Discards(_) => with_detail(code, message, error_info("DISCARDS_MESSAGES")),
+            ApiError::Discards(_) | ApiError::RenamesChild(_) => {
+                with_detail(code, message, error_info("DISCARDS_MESSAGES"))
+            }
             ApiError::Rejected(Rejection::Rollback(RollbackError::NoPreviousValues(_)))
             | ApiError::Store(StoreError::Rejected(Rejection::Rollback(RollbackError::NoPreviousValues(
                 _,

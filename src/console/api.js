@@ -71,6 +71,7 @@ export async function request(verb, path, options = {}) {
   if (resourceId) headers['resource-id'] = resourceId;
   if (deviceType && deviceType !== 'device') headers['device-type'] = deviceType;
   if (options.isDisabled) headers['device-disabled'] = 'true';
+  if (options.discard) headers.discard = 'true';
   if (hasGeneratedPassword) headers['generated-password'] = 'true';
   if (idempotencyKey) headers['idempotency-key'] = idempotencyKey;
   // Old answers are better than none, and the page says that they are old.

@@ -44,6 +44,17 @@ def resend_and_rename(stage: Stage) -> None:
         assert "meter-1" in warning and "meter-0" not in warning, warning
         same(meter.take(1), [part])
 
+        # The dialog renamed a child at once, and its reports stopped.
+        visit(browser, f"devices/{city.ids['lamp']}")
+        browser.press("Edit")
+        browser.write("Name", "light")
+        browser.press("Save")
+        browser.says("Reports under the old name would be discarded.")
+        same(city.node.json("device", "get", "--id", city.ids["lamp"])["name"], "lamp")
+        browser.click("dialog[open] label.check input")
+        browser.press("Save")
+        browser.heading("light")
+
 
 if __name__ == "__main__":
     with case_stage() as case:

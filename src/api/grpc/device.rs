@@ -40,6 +40,11 @@ fn owner(device_id: &str) -> Owner {
     Owner::Device(DeviceId::new(device_id))
 }
 
+/// Outputs find a gateway's child by its name, and ignore the reports for an unknown one.
+fn renames_child(catalog: &Catalog, device_id: &str, name: &str) -> bool {
+    catalog.device(device_id).is_some_and(|it| it.name != name && catalog.reports_via_gateway(it))
+}
+
 fn shown(catalog: &Catalog, entry: &Device, view: pb::DeviceView) -> pb::Device {
     let mut shown = device(entry);
     if view == pb::DeviceView::Full {
@@ -127,11 +132,17 @@ impl DeviceService for DeviceApi {
     }
 
     async fn update(&self, request: Request<pb::UpdateDeviceRequest>) -> Result<Response<Operation>, Status> {
+        let discards = request.metadata().get("discard").is_some_and(|it| it == "true");
         let (call, request) = accept_for(self.backend.alphabet_of(&request.get_ref().device_id), request)?;
         let mask = UpdateMask::parse(request.update_mask.as_ref(), &UPDATABLE, &WITH_ENTRIES)
             .map_err(ApiError::from)?;
         let mut attributes = attributes_patch(&mask, &request.name, &request.description, &request.labels)
             .map_err(ApiError::from)?;
+        if let Some(name) = attributes.name.as_ref().filter(|_| !discards)
+            && self.backend.catalog.read(|catalog| renames_child(catalog, &request.device_id, name))
+        {
+            return Err(ApiError::RenamesChild(name.to_string()).into());
+        }
         attributes.entries.topic_aliases = edits(&mask, "topic_aliases", &request.topic_aliases);
         let aliases = mask.covers("topic_aliases").then(|| topic_aliases(request.topic_aliases));
         let id = DeviceId::new(request.device_id);

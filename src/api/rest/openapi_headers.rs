@@ -31,7 +31,7 @@ struct RequestHeader {
     applies_to: fn(&MethodDescriptor) -> bool,
 }
 
-const REQUEST_HEADERS: [RequestHeader; 8] = [
+const REQUEST_HEADERS: [RequestHeader; 9] = [
     RequestHeader {
         name: "Resource-Id",
         kind: "string",
@@ -50,6 +50,13 @@ const REQUEST_HEADERS: [RequestHeader; 8] = [
         kind: "boolean",
         description: "The new device is disabled from its creation.",
         applies_to: |method| method.full_name() == "yandex.cloud.iot.devices.v1.DeviceService.Create",
+    },
+    RequestHeader {
+        name: "Discard",
+        kind: "boolean",
+        description: "Allows renaming a gateway's child, whose reports are discarded until the gateway sends the new \
+                      name.",
+        applies_to: |method| method.full_name() == "yandex.cloud.iot.devices.v1.DeviceService.Update",
     },
     RequestHeader {
         name: "Idempotency-Key",

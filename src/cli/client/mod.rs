@@ -112,6 +112,8 @@ pub struct Client {
     pub sends_generated_passwords: bool,
     /// The type of the device that this command creates.
     pub new_device_type: DeviceType,
+    /// Whether this command may rename a gateway's child.
+    pub renames_child: bool,
     attempts: u32,
     /// Whether an attempt of the latest call ended without saying that it had no effect.
     may_have_applied: bool,
@@ -161,6 +163,7 @@ impl Client {
             checks_format: false,
             sends_generated_passwords: false,
             new_device_type: DeviceType::Device,
+            renames_child: false,
             attempts: arguments.retry,
             may_have_applied: false,
             resource_id: None,
@@ -314,6 +317,9 @@ impl Client {
             request
                 .metadata_mut()
                 .insert("device-type", MetadataValue::from_static(self.new_device_type.as_str()));
+        }
+        if self.renames_child {
+            request.metadata_mut().insert("discard", MetadataValue::from_static("true"));
         }
         if self.sends_generated_passwords {
             request.metadata_mut().insert("generated-password", MetadataValue::from_static("true"));

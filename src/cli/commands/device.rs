@@ -1,22 +1,20 @@
 //! `rookery device`.
 
-use rookery_proto::rookery::fleet::v1::ListDeviceSummariesResponse;
 use serde_json::{Map, json};
 
 use super::CommandContext;
 use super::certificates::CREDENTIALS;
 use super::change::{Changes, insert};
-use super::presence::STATUS;
 use super::search::is_application;
 use crate::arguments::FolderListArguments;
 use crate::arguments::device::{CreateDeviceArguments, DeviceCommand, UpdateDeviceArguments};
-use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Reference, Targets};
+use crate::arguments::target::{GetResources, OptionalRegistry, OwnerArguments as _, Targets};
 use crate::error::CliError;
 use crate::output::print_object;
 use crate::output::table::ID_AND_NAME;
 use crate::output::value::Value;
 use crate::pairs;
-use crate::resource::{DEVICE, Pages, REGISTRY, typed};
+use crate::resource::{DEVICE, Pages, REGISTRY};
 
 const ALIASES: &str = "topic_aliases";
 const FLAG: &str = "--topic-aliases";
@@ -115,24 +113,8 @@ impl CommandContext {
         let labels = arguments.labels.as_ref().map(|labels| pairs::parse("--labels", labels));
         changes.set("labels", labels.transpose()?.map(|labels| json!(labels)));
         let flags = "--new-name, --description, --topic-aliases, --labels";
-        let reference = arguments.target.reference();
-        if let Some(new_name) = arguments.new_name.as_ref().filter(|_| !arguments.discard)
-            && self.child_name(&reference).await.is_some_and(|name| name != *new_name)
-        {
-            return Err(CliError::NotDone(format!(
-                "the device reports through a gateway, and its reports will stop unless the gateway identifies it as \
-                 {new_name:?}; to rename it anyway, add --discard"
-            )));
-        }
-        self.update(&DEVICE, &reference, changes, flags, arguments.wait.no_wait).await
-    }
-
-    /// The name of a device that reports through a gateway. The caller's next request reports any error.
-    async fn child_name(&mut self, reference: &Reference) -> Option<String> {
-        let id = DEVICE.id_of(&mut self.client, reference).await.ok()?;
-        let answer = self.client.call(STATUS, "ListDevices", json!({ "ids": [id] })).await.ok()?;
-        let summaries = typed::<ListDeviceSummariesResponse>(&answer).ok()?.devices;
-        summaries.into_iter().find(|it| it.id == id && it.via_gateway).map(|it| it.name)
+        self.client.renames_child = arguments.discard;
+        self.update(&DEVICE, &arguments.target.reference(), changes, flags, arguments.wait.no_wait).await
     }
 
     async fn list_devices(

@@ -1,6 +1,7 @@
 // What can be done with a registry, device or broker as a whole.
 
 import { change } from '../api.js';
+import { make } from '../dom.js';
 import { t } from '../i18n.js';
 import { KINDS, nameOf, pathOf } from '../kinds.js';
 import { go, show } from '../router.js';
@@ -42,6 +43,16 @@ export function edit(kind, entity, nameHint = t('name.hint')) {
   openDialog(
     t('edit.title', { name: nameOf(entity) }),
     (close) => {
+      const discard = make('input', { type: 'checkbox' });
+      const discarding = make('label.check', { hidden: true }, discard, t('gateway.rename_anyway'));
+      /** @param {object} body */
+      const save = (body) =>
+        change('PATCH', pathOf(kind, entity.id), body, undefined, { discard: discard.checked }).catch((error) => {
+          if (error.reason !== 'DISCARDS_MESSAGES') throw error;
+          discarding.hidden = false;
+          const advice = t('pattern.discard', { box: t('gateway.rename_anyway') });
+          throw Object.assign(error, { message: `${t('gateway.rename_stops')} ${advice}` });
+        });
       const act = async (values) => {
         const texts = Object.keys(values).filter((key) => values[key] !== shown[key]);
         const changed = Object.fromEntries(texts.map((key) => [key, values[key]]));
@@ -52,13 +63,14 @@ export function edit(kind, entity, nameHint = t('name.hint')) {
           mask.push(...changedEntries(key, entity[key], changed[key]));
         }
         // An empty mask would mean all fields.
-        if (mask.length) await change('PATCH', pathOf(kind, entity.id), { updateMask: mask.join(), ...changed });
+        if (mask.length) await save({ updateMask: mask.join(), ...changed });
         close();
         await show();
       };
       const node = form(
         { action: t('save'), cancel: close, act },
         field({ label: t('name'), name: 'name', value: entity.name ?? '', hint: nameHint }),
+        discarding,
         field({ label: t('description'), name: 'description', value: entity.description ?? '', maxlength: '256' }),
         labels.node,
         aliases && aliases.node,
