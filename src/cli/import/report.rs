@@ -55,6 +55,8 @@ impl ReportSection {
 /// How much of a section the terminal shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Emphasis {
+    /// Nothing, because the section may not apply to this source.
+    Hidden,
     /// Only the heading.
     Heading,
     /// Everything, as a numbered step.
@@ -118,6 +120,12 @@ impl ImportReport {
     pub fn commands(&mut self, heading: &str, advice: &str, entries: Vec<String>, commands: Vec<String>) {
         let (heading, advice) = (heading.to_owned(), advice.to_owned());
         self.missing.push(ReportSection { heading, advice, entries, commands, emphasis: Emphasis::Step });
+    }
+
+    /// Like [`Self::commands`], for advice that applies only to some sources. The terminal does not show it.
+    pub fn advice(&mut self, heading: &str, advice: &str, entries: Vec<String>, commands: Vec<String>) {
+        let (heading, advice) = (heading.to_owned(), advice.to_owned());
+        self.missing.push(ReportSection { heading, advice, entries, commands, emphasis: Emphasis::Hidden });
     }
 
     fn add(&mut self, emphasis: Emphasis, heading: &str, advice: &str, entries: Vec<String>) {

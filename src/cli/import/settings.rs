@@ -44,16 +44,16 @@ pub fn owner_flag(registry: &ImportedSpace) -> String {
 }
 
 /// For a table, which may come from any product, so that its registry gets the defaults.
-pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport) {
+pub fn report_table_settings(registry: &ImportedSpace, report: &mut ImportReport) {
     let update = format!("rookery registry update {}", registry.reference());
-    report.commands(
+    report.advice(
         "Devices from Yandex IoT Core",
         "If firmware writes built-in topics without `$`, such as `devices/ID/events`, or uses expired certificates, \
          turn off these settings:",
         Vec::new(),
         vec![format!("{update} --strict-topics=false --reject-expired-certificates=false")],
     );
-    report.commands(
+    report.advice(
         "Users from EMQX or a similar broker",
         "This setting keeps a client connected after a forbidden publish.",
         vec![
@@ -66,4 +66,6 @@ pub fn report_topic_settings(registry: &ImportedSpace, report: &mut ImportReport
         ],
         vec![format!("{update} --refused-publish drop")],
     );
+    report.advice("Large messages", PAYLOAD_ADVICE, payload_line(None).into_iter().collect(), Vec::new());
+    report.hint("if the devices come from another broker, see report.md for the settings that they may need");
 }

@@ -198,15 +198,16 @@ fn a_table_comes_with_the_commands_for_its_source() {
         &format!("id,password_hash\ntenant-a,{}\n", HASH.replace("$7$", "PBKDF2$sha512$")),
     );
     let (_, _, terminal) = migration.run("import csv users.csv");
-    assert!(
-        terminal.contains("payload_bytes_max = 4194304") && terminal.contains("is_superuser"),
-        "{terminal}"
-    );
+    let report = migration.read("fleet/report.md");
+    // The terminal showed this for every table, including a command that turns two safe defaults off.
+    for advice in ["payload_bytes_max = 4194304", "is_superuser", "--strict-topics=false"] {
+        assert!(report.contains(advice) && !terminal.contains(advice), "{advice}: {terminal}");
+    }
+    assert!(terminal.contains("see report.md"), "{terminal}");
     migration.must("apply -f fleet");
     assert!(logs_in("tenant-a", PASSWORD));
     assert!(!migration.must("export --only-folder table-private").contains(": false"));
-    for command in terminal.lines().filter_map(|line| line.strip_prefix("    rookery ")) {
-        assert!(migration.read("fleet/report.md").contains(command));
+    for command in report.lines().filter_map(|line| line.strip_prefix("    rookery ")) {
         migration.must(command);
     }
     // Applying the import again keeps the settings.

@@ -72,8 +72,7 @@ pub fn import(arguments: &CsvArguments) -> Result<(ImportedFleet, ImportReport),
     }
     check_unique(&registry.devices, &table, &location, reader.errors);
     reader.report(&table, &mut report);
-    settings::report_topic_settings(&registry.space, &mut report);
-    settings::report_payload(None, &mut report);
+    settings::report_table_settings(&registry.space, &mut report);
     report.step(SHARED_USERNAMES);
     let passwords = reader.passwords;
     errors.check()?;
