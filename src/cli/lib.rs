@@ -479,6 +479,8 @@ fn session(cli: &Cli, formats: Formats) -> Result<CommandContext, CliError> {
 }
 
 #[cfg(test)]
+mod manual_tests;
+#[cfg(test)]
 mod reference_tests;
 #[cfg(test)]
 mod tests;
