@@ -59,3 +59,48 @@ impl AlarmWatch {
         self.0.is_empty()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::domain::alarm::event::AlarmEventKind;
+    use crate::domain::alarm::{Alarm, AlarmKey};
+    use crate::domain::id::{DeviceId, FolderId, RegistryId};
+
+    fn notice(number: usize) -> Arc<AlarmNotice> {
+        let (start, fields, labels) = Default::default();
+        Arc::new(AlarmNotice {
+            registry: RegistryId::new("r"),
+            folder: FolderId::new("f"),
+            device: DeviceId::new("d"),
+            device_name: "".into(),
+            name: "hot".into(),
+            key: AlarmKey::new(&number.to_string()),
+            kind: AlarmEventKind::Raised,
+            alarm: Alarm { start, arrival: None, fields, labels, activation: None },
+        })
+    }
+
+    fn next_number(watch: &mut AlarmWatch) -> Result<usize, AlarmWatchError> {
+        Ok(watch.next().now_or_never().unwrap()?.key.as_str().parse().unwrap())
+    }
+
+    #[test]
+    fn a_watch_that_lags_fails_instead_of_skipping_and_others_continue() {
+        let feed = AlarmFeed::default();
+        let [mut prompt, mut slow, mut stalled] = [(); 3].map(|()| feed.subscribe());
+        for number in 0..=WATCH_EVENTS_MAX {
+            feed.send(&notice(number));
+            assert_eq!(next_number(&mut prompt), Ok(number));
+            if number == 0 {
+                assert_eq!(next_number(&mut slow), Ok(0));
+            }
+        }
+        for number in 1..=WATCH_EVENTS_MAX {
+            assert_eq!(next_number(&mut slow), Ok(number), "this watch is exactly at the limit");
+        }
+        assert_eq!(next_number(&mut stalled), Err(AlarmWatchError::Lagged));
+    }
+}

@@ -21,7 +21,7 @@ use crate::domain::catalog::{
 };
 use crate::domain::device_type::DeviceType;
 use crate::domain::fairness::SharedResource;
-use crate::domain::id::{DeviceId, FolderId, RegistryId};
+use crate::domain::id::{DeviceId, FolderId, OperationId, RegistryId};
 use crate::domain::lifecycle::LifecycleKind;
 use crate::domain::output::Output;
 use crate::domain::placement::{PlacementChange, PlacementKind};
@@ -361,4 +361,28 @@ fn a_folder_quota_limits_fields_but_refuses_no_alarm() {
     assert_eq!(plant.catalog().active_alarms(&plant.rule), 2);
     assert!(!plant.catalog().has_room_for_alarms(&plant.rule.space, 1));
     assert_eq!(plant.rule.queue_policy(plant.rule.dead_letters(), true).ceiling.messages_max, Some(100));
+}
+
+/// The event had no time, so it got that of the spool's turn. Rules skipped it if that preceded the device's creation.
+#[test]
+fn the_events_of_a_put_have_its_time() {
+    for (format, times) in [(11, [None, None]), (12, [Some(at(50)), Some(at(60))])] {
+        let mut plant = Plant::new(0);
+        plant.fixture = plant.fixture.in_format(format);
+        plant.put(Output { revision: 2, ..output("r", &["$lifecycle/+/+"]) }).unwrap();
+        for (second, description) in [(50, "new"), (60, "changed")] {
+            let mut put = super::put::device("pump");
+            (put.at, put.operation_id) = (at(second), OperationId::new(description));
+            put.attributes.description = Some(description.into());
+            plant.fixture.apply(Command::Put(put)).unwrap();
+        }
+        let events = plant.fixture.events.iter().filter_map(|event| match event {
+            Event::Lifecycle { event, .. } => Some((event.kind, event.at)),
+            _ => None,
+        });
+        let expected = [(LifecycleKind::Created, times[0]), (LifecycleKind::Updated, times[1])];
+        assert_eq!(events.collect::<Vec<_>>(), expected, "format {format}");
+        let pump = plant.catalog().device("freshpump").unwrap();
+        assert_eq!([49, 50].map(|second| pump.alarm_obstacle(at(second), at(60)).is_some()), [true, false]);
+    }
 }
