@@ -225,6 +225,7 @@ cases!(rollout_safety {
 cases!(rollbacks {
     a_running_rollout_and_its_continuation,
     a_device_that_keeps_bad_values_fails_the_command,
+    a_rollback_overtakes_slow_previews,
     previous_values_survive_a_restore,
     only_a_named_wave_is_approved,
     a_rollout_from_a_held_format,

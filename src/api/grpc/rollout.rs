@@ -74,33 +74,21 @@ fn prepare(view: Catalog, name: &str, request: pb::StartRolloutRequest) -> Resul
     Ok(Prepared::New(Box::new(NewRollout::new(view, rollout, &plan))))
 }
 
-/// A rollback that has been checked against a view.
-struct PreparedRollback {
-    /// The existing rollback, or the one that the request would create.
-    rollback: Arc<Rollout>,
-    summary: RollbackSummary,
-    /// `None` if the rollback exists.
-    request: Option<RollbackRequest>,
-}
-
-/// Validates a rollback and counts its devices. The thread needs the stack for expressions.
+/// Validates a rollback without visiting any device. Returns the existing rollback, or the new one with its request.
 fn prepare_rollback(
     view: &Catalog,
     given: &pb::RollbackRolloutRequest,
-) -> Result<PreparedRollback, ApiError> {
+) -> Result<(Arc<Rollout>, Option<RollbackRequest>), ApiError> {
     let config = given.config.as_deref().map(|it| convert::patch_from_pb("config", it)).transpose()?;
     let (request, now) = (RollbackRequest { id: rand::random(), config, devices: 0 }, clock::now());
     let target = view.require_rollout(&RegistryId::new(&given.registry_id), &given.name)?;
     let plan = RolloutLinks::new(view.rollouts_of(&target.registry)).plan_rollback(target, &request, now);
     Ok(match plan.map_err(Rejection::from)? {
-        RollbackPlan::Existing(rollback) => {
-            PreparedRollback { summary: RollbackSummary::of(view, &rollback, now), rollback, request: None }
-        }
-        RollbackPlan::New(mut new) => {
-            let summary = RollbackSummary::of(view, &new, now);
-            (new.initial_matches, new.pending.devices) = (summary.pending, summary.pending);
-            let request = Some(RollbackRequest { devices: summary.pending, ..request });
-            PreparedRollback { rollback: new.into(), summary, request }
+        RollbackPlan::Existing(rollback) => (rollback, None),
+        RollbackPlan::New(new) => {
+            let family = new.references.iter().filter_map(|name| view.rollout(&new.registry, name));
+            let devices = family.map(|member| member.records.count()).sum();
+            (new.into(), Some(RollbackRequest { devices, ..request }))
         }
     })
 }
@@ -318,21 +306,28 @@ impl RolloutService for RolloutApi {
         request: Request<pb::RollbackRolloutRequest>,
     ) -> Result<Response<pb::Rollout>, Status> {
         let (call, given) = accept(request)?;
-        let (catalog, name, is_dry_run) = (&self.backend.catalog, given.name.clone(), given.dry_run);
-        let registry_id = given.registry_id.clone();
+        let (catalog, is_dry_run) = (&self.backend.catalog, given.dry_run);
         catalog.until_supported(Feature::ROLLBACKS).await.map_err(ApiError::from)?;
         catalog.catch_up(None).await.map_err(ApiError::from)?;
-        let view = catalog.view();
-        let PreparedRollback { rollback, summary, request } =
-            on_own_thread(&self.scans, move || Ok(prepare_rollback(&view, &given)?)).await?;
-        let is_preview = is_dry_run && request.is_some();
-        let rollback = match request {
-            _ if is_dry_run => rollback,
-            Some(request) => {
-                self.apply(&call, rollback.registry.as_str(), &name, RolloutAction::Rollback(request)).await?
+        let before = catalog.view();
+        let (planned, request) = prepare_rollback(&before, &given)?;
+        let (is_preview, scanned) = (is_dry_run && request.is_some(), Arc::clone(&planned));
+        let started = async {
+            match request {
+                _ if is_dry_run => Ok(planned),
+                Some(request) => {
+                    self.apply(&call, &given.registry_id, &given.name, RolloutAction::Rollback(request)).await
+                }
+                None => Ok(self.until_applied(planned).await),
             }
-            None => self.until_applied(rollback).await,
         };
+        // The bad rollout must stop at once, so only the response waits for the scan, and for those of other callers.
+        let scan = move || Ok(RollbackSummary::of(&before, &scanned, clock::now()));
+        let (rollback, summary) = tokio::join!(started, on_own_thread(&self.scans, scan));
+        let (mut rollback, summary) = (rollback?, summary?);
+        if is_preview {
+            Arc::make_mut(&mut rollback).pending.devices = summary.pending;
+        }
         let view = catalog.view();
         let uncovered = RolloutLinks::new(view.rollouts_of(&rollback.registry)).uncovered_by(&rollback);
         let restores =
@@ -348,7 +343,7 @@ impl RolloutService for RolloutApi {
         let mut response = Response::new(answer);
         if is_dry_run {
             // The response has the devices' previous values.
-            call.audit.read_payloads_of(&registry_id);
+            call.audit.read_payloads_of(&given.registry_id);
             response.extensions_mut().insert(DryRunResponse);
         }
         Ok(response)

@@ -4,6 +4,8 @@ import json
 import os
 import random
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 from fleet_calls import with_quotas
 from nodes import Node, cluster, until_serving, until_whole
@@ -87,6 +89,35 @@ def a_device_that_keeps_bad_values_fails_the_command(stage):
     assert "1 device kept some of the bad values" in printed, printed
     same(configs(fleet), [{}, {"version": "3", "url": "bad"}])
     assert fleet.api.get("usage")["history"]["rolloutRecords"] > 5, "the quota does not stop a rollback"
+
+
+def a_rollback_overtakes_slow_previews(stage):
+    # The bad rollout kept running until the request had got its turn to scan the registry, and had finished that.
+    fleet = Pumps(stage, 100)
+
+    def preview(size):
+        """Returns its duration. Each device splits a text of 600 * `size` letters."""
+        where = f"size((device.id + '{'a' * size}').replace('a', '{'a' * 600}').split('a')) > 0"
+        begun = time.monotonic()
+        Api(fleet.node).call("POST", ROLLOUTS, {"spec": {"where": where, "config": {"a": 1}, "bulk": True}, "dryRun": True})
+        return time.monotonic() - begun
+
+    def previews_before_rollback(name):
+        fleet.start(name, firmware(name, waves=["100%"]))
+        with ThreadPoolExecutor(11) as pool:
+            previews = [pool.submit(preview, size) for _ in range(10)]
+            until(lambda: any(it.done() for it in previews), "the other previews are queued", 120)
+            rollback = pool.submit(Api(fleet.node).call, "POST", f"{ROLLOUTS}/{name}:rollback", {})
+            until(lambda: fleet.rollout(name)["state"] == "canceled", "the rollout stops", 120)
+            finished = sum(it.done() for it in previews)
+        assert all(it.result() for it in previews)
+        same(rollback.result()["family"], [name])
+        return finished
+
+    size = next((it for it in (8, 16, 32, 64, 128) if preview(it) > 0.7), 256)
+    # Two scans run at once, so a rollback that waits for its turn always comes after nine of them. One that does not
+    # wait can still be late on a busy machine.
+    assert any(previews_before_rollback(f"bad-{attempt}") < 8 for attempt in range(5))
 
 
 def previous_values_survive_a_restore(stage):

@@ -49,7 +49,7 @@ pub struct RollbackRequest {
     pub id: u64,
     /// A normalized patch to send instead of each device's previous values.
     pub config: Option<String>,
-    /// The changed devices, as the proposer has counted them.
+    /// The family's records, as the proposer has counted them. That is an upper bound for the changed devices.
     pub devices: u64,
 }
 
