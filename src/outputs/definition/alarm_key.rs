@@ -24,10 +24,23 @@ impl AlarmKeySource {
         match (self, earlier) {
             (Self::Empty, Self::Empty) => true,
             (Self::Expression(own), Self::Expression(earlier)) => own.source == earlier.source,
-            (Self::Wildcards(own), Self::Wildcards(earlier)) => earlier.iter().all(|it| own.contains(it)),
+            (Self::Wildcards(own), Self::Wildcards(earlier)) => keep_their_topics(earlier, own),
             _ => false,
         }
     }
+}
+
+/// Whether each of the `earlier` filters is among the `later` ones, and no overlapping filter has moved in front of it.
+/// The first filter that matches a topic makes its key.
+fn keep_their_topics(earlier: &[SmolStr], later: &[SmolStr]) -> bool {
+    earlier.iter().enumerate().all(|(index, filter)| {
+        let takes_topics =
+            |other: &SmolStr| !earlier[..index].contains(other) && topic::intersect(other, filter).is_some();
+        later
+            .iter()
+            .position(|it| it == filter)
+            .is_some_and(|position| !later[..position].iter().any(takes_topics))
+    })
 }
 
 /// Whether a filter has a wildcard other than that for the owner of a built-in topic.
