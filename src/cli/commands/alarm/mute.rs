@@ -56,15 +56,17 @@ async fn change(
     let rules = name.map_or_else(|| "all alarms".to_owned(), |name| format!("the alarm {name:?}"));
     let action = format!("{} {rules} of", method.to_lowercase());
     let mut lookup = AlarmLookup::new(context, &selected.registry).await?;
-    let mut devices = DevicesByRegistry::new();
+    // A mute outlasts its rule. When it is ended, the server rejects a name that neither a rule nor a mute has.
+    let is_without_rule = method == "Unmute" && name.is_some() && lookup.rules(name).await?.is_empty();
+    let (rule, mut devices) = (name.filter(|_| !is_without_rule), DevicesByRegistry::new());
     if let Some(condition) = &selected.condition {
-        let registry = lookup.only_registry(name).await?;
+        let registry = lookup.only_registry(rule).await?;
         let ids = matching(&mut lookup.context.client, &registry, condition).await?;
         lookup.approve(&action, ids.len(), &registry).await?;
         devices.insert(registry, ids);
     } else {
         lookup.add_devices(&selected.devices, &mut devices).await?;
-        if let Some(name) = name {
+        if let Some(name) = rule {
             lookup.require_rule_in(name, &devices).await?;
         }
         let all: Vec<_> = devices.values().flatten().cloned().collect();
