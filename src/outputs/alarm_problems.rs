@@ -28,6 +28,8 @@ const LAGGING_S: u64 = 60;
 const STALLED_S: u64 = 5 * 60;
 /// How many messages must show the same thing before a rule counts as skipping.
 const SKIPPED_MESSAGES: u64 = 10;
+/// A rule on states is blocked once the stored bytes have no room for a new state of this size.
+const STATE_BYTES: u64 = 1024;
 /// How long measured problems are used without measuring again.
 const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 
@@ -230,9 +232,13 @@ pub(crate) fn of_rule(
     if rule.alarm.is_none() {
         return Vec::new();
     }
-    let blocked = rejection_cause(environment, catalog, &rule.space).map(|cause| {
-        AlarmProblemKind::Blocked.warning(format!("messages of the registry are rejected, because {cause}"))
-    });
+    let lacks_room = rule.intake.has_states() && !catalog.has_room_for_messages(&rule.space, STATE_BYTES);
+    let of_states =
+        "new and larger states are rejected, because the stored bytes are at their quota or fair share";
+    let blocked = rejection_cause(environment, catalog, &rule.space)
+        .map(|cause| format!("messages of the registry are rejected, because {cause}"))
+        .or_else(|| lacks_room.then(|| of_states.to_owned()))
+        .map(|message| AlarmProblemKind::Blocked.warning(message));
     let paused = rule
         .is_paused
         .then(|| AlarmProblemKind::Paused.warning("it changes no alarm until `rookery output resume`"));

@@ -165,10 +165,19 @@ impl Intake {
         matches!(self, Self::Topics(filters) if filters.iter().any(|filter| filter.starts_with(LIFECYCLE)))
     }
 
+    /// Whether any filter selects states, and not merely a custom topic such as `plant/+/state`.
+    pub fn has_states(&self) -> bool {
+        let is_state = |filter: &SmolStr| {
+            let mut levels = filter.split('/');
+            levels.next().is_some_and(|it| it.starts_with('$') || matches!(it, "devices" | "registries"))
+                && levels.nth(1) == Some("state")
+        };
+        matches!(self, Self::Topics(filters) if filters.iter().any(is_state))
+    }
+
     /// Whether an alarm rule with this intake takes what the catalog knows: states or lifecycle events.
     pub fn has_reviewable_topics(&self) -> bool {
-        let is_state = |filter: &SmolStr| filter.split('/').nth(2) == Some("state");
-        self.has_lifecycle() || matches!(self, Self::Topics(filters) if filters.iter().any(is_state))
+        self.has_lifecycle() || self.has_states()
     }
 }
 

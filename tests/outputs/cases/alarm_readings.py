@@ -46,7 +46,7 @@ def contract(stage):
     # This device dies before its rule exists.
     site.connect("d4").drop()
     site.set_rules(offline=OFFLINE)
-    for part in (probes, batches, reviews, dead_devices, problems):
+    for part in (probes, overlapping_filters, batches, reviews, dead_devices, problems, full_quota):
         print(part.__name__)
         part(site)
 
@@ -69,6 +69,20 @@ def probes(site):
     until_keys(site, "probe")
     mixed = site.fleet(**site.rules, mixed=rule("", topics=["$devices/+/events/a", "$devices/+/events/b"]))
     assert "different filters can share one alarm" in site.node.run("apply", "-f", mixed, "--dry-run", code=3)
+
+
+def overlapping_filters(site):
+    """A new first filter gave a topic another key, so nothing ever cleared the alarm with the old one."""
+    narrow, other, wide = (f"$devices/+/events/{it}" for it in ("zone/a/+", "room/+", "zone/#"))
+    site.set_rules(zone=rule("", topics=[narrow]))
+    site.send("d1", "zone/a/1", ON)
+    until_keys(site, "zone", ("d1", "1"))
+    site.set_rules(zone=rule("", topics=[other, narrow, wide]))
+    site.send("d1", "zone/a/2", OFF, ON)
+    until_keys(site, "zone", ("d1", "1"), ("d1", "2"))
+    site.set_rules(zone=rule("", topics=[wide, narrow]))
+    site.send("d1", "zone/a/1", OFF)
+    until_keys(site, "zone")
 
 
 def batches(site):
@@ -125,6 +139,8 @@ def reviews(site):
     assert "muted alarms (1)" in node.attempt(*prune).stdout + node.attempt(*prune).stderr
     assert "clears muted alarms (1)" in node.attempt(*prune, "--discard=tank").stdout
     node.run("output", "delete", "tank", "--discard")
+    node.run("alarm", "unmute", "d3", "--name", "tnak", code=1)
+    same(node.json("alarm", "unmute", "d3", "--name", "tank"), {"changed": 1})
 
 
 def dead_devices(site):
@@ -154,6 +170,16 @@ def problems(site):
     same(len(keys(site, "many")), 32)
     until_problem(site, "many", "failing", "32 keys")
     until(lambda: troubles(site)[0], "a refused alarm is a warning")
+
+
+def full_quota(site):
+    """States were rejected for the quota of stored bytes, and their rule reported no problem."""
+    site.set_rules(state=rule("", topics=["$devices/+/state/door"]), custom=rule("", topics=["up/+/state"]))
+    site.node.run("quota", "set", "default", "--stored-bytes", "1")
+    until_problem(site, "state", "blocked", "stored bytes")
+    same({it["name"] for it in site.page()["problems"] if it["kind"] == "blocked"}, {"state"})
+    site.node.run("quota", "clear", "default")
+    until(lambda: not site.status("state").get("problems"), "the problem ends")
 
 
 def backlog_outlasts_a_crash(stage):

@@ -107,6 +107,12 @@ impl Catalog {
         }
     }
 
+    /// Whether the quotas and the fair share allow the stored messages of a space to grow by `bytes`.
+    pub fn has_room_for_messages(&self, space: &SpaceId, bytes: u64) -> bool {
+        self.messages.bytes + bytes <= self.limits.permanent_bytes_max
+            && self.check_share(space, SharedResource::StoredBytes, bytes).is_ok()
+    }
+
     /// Checks that a space may take `growth` more of a resource. A change that adds nothing always passes, so a user
     /// above a limit can still replace and delete.
     pub(in crate::domain::catalog) fn check_share(
