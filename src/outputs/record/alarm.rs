@@ -221,12 +221,15 @@ impl Evaluation<'_> {
 
     /// `None` unless the expression gives a plausible time.
     fn own_time(&mut self, expression: &Expression) -> Option<Timestamp> {
+        // At today's times a double resolves only microseconds.
+        let of_seconds = |seconds: f64| {
+            ((seconds * 1e6).round() as u64).checked_mul(1000).map(Timestamp::from_nanoseconds)
+        };
         let time = match self.value("alarm.time", expression).ok()? {
-            Datum::Text(text) => Timestamp::parse_rfc3339(&text)?,
-            // At today's times a double resolves only microseconds.
-            other => {
-                Timestamp::from_nanoseconds(((other.as_double()? * 1e6).round() as u64).checked_mul(1000)?)
+            Datum::Text(text) => {
+                Timestamp::parse_rfc3339(&text).or_else(|| of_seconds(text.parse().ok()?))?
             }
+            other => of_seconds(other.as_double()?)?,
         };
         let arrival = self.subject.message.at;
         (time <= arrival && arrival <= time.plus_seconds(READING_AGE_S_MAX)).then_some(time)

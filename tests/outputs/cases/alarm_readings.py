@@ -92,7 +92,7 @@ def batches(site):
     site.set_rules(batch=rule("batch", alarm, each="json", fields={"c": "item.c"}))
     start = int(time.time()) - 3600
     upload = [{"p": "top", "at": start + 60 * minute, "c": 3 if 5 <= minute < 50 else -18} for minute in range(60)]
-    upload += [{"p": 7, "at": start + 60 * minute, "c": 4} for minute in (10, 30)]
+    upload += [{"p": 7, "at": str(start + 60 * minute), "c": 4} for minute in (10, 30)]
     site.evaluate("d2", "batch", json.dumps(upload[::-1]).encode(), json.dumps(upload).encode())
     top, seven, cleared = site.events("batch", "d2", RAISED, RAISED, "condition")
     same([seconds(it["raised_time"]) - start for it in (top, seven)], [900, 1200])
