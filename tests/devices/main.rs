@@ -490,6 +490,7 @@ cases!(memory_bounds {
     sockets_count_unless_the_limit_is_configured,
     deep_filters_and_shared_subscriptions_are_in_the_breakdown,
     simultaneous_listings_stay_within_the_limit,
+    ignored_messages_are_resent_when_memory_is_short,
 });
 
 cases!(new_subscribers { states_exceed_the_queue, monitoring_of_many_devices, states_of_a_large_fleet });

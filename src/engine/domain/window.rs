@@ -85,6 +85,8 @@ pub struct Window<F> {
     in_flight: VecDeque<InFlight<F>>,
     waiting: VecDeque<(F, usize)>,
     bytes: usize,
+    /// How many of the first in-flight messages the client has skipped, by finishing a later one.
+    skipped: u16,
     next_packet_identifier: u16,
     lowest_packet_identifier: u16,
 }
@@ -95,6 +97,7 @@ impl<F> Default for Window<F> {
             in_flight: VecDeque::new(),
             waiting: VecDeque::new(),
             bytes: 0,
+            skipped: 0,
             next_packet_identifier: 1,
             lowest_packet_identifier: 1,
         }
@@ -125,6 +128,12 @@ impl<F: WindowMessage> Window<F> {
     /// The age of the first in-flight message in ticks; 0 if there is none.
     pub fn oldest_ticks(&self, tick: u32) -> u32 {
         self.in_flight.front().map_or(0, |entry| tick.wrapping_sub(entry.first_sent_tick))
+    }
+
+    /// As [`Self::oldest_ticks`], without the messages that the client has skipped.
+    pub fn unanswered_ticks(&self, tick: u32) -> u32 {
+        let first = self.in_flight.get(usize::from(self.skipped));
+        first.map_or(0, |entry| tick.wrapping_sub(entry.first_sent_tick))
     }
 
     /// The packet identifier of the first in-flight message.
@@ -243,6 +252,7 @@ impl<F: WindowMessage> Window<F> {
         while self.is_next_identifier_in_use() {
             self.take_identifier();
             self.in_flight.rotate_left(1);
+            self.skipped = self.skipped.saturating_sub(1);
         }
     }
 
@@ -269,8 +279,10 @@ impl<F: WindowMessage> Window<F> {
             *stage = Stage::Released;
         } else if position == 0 {
             self.in_flight.pop_front();
+            self.skipped = self.skipped.saturating_sub(1);
         } else {
             self.in_flight.remove(position);
+            self.skipped = self.skipped.saturating_sub(1).max(position as u16);
         }
         Ok(())
     }
@@ -320,11 +332,12 @@ impl<F: WindowMessage> Window<F> {
         });
     }
 
-    /// Drops the frames of the messages in flight, unless they are `needed` for more than resending. The messages still
-    /// await their acknowledgements. Returns the freed bytes.
+    /// Drops the frames of the messages in flight, unless they are `needed` for more than resending, or the client has
+    /// skipped them and so may expect a resend. The messages still await their acknowledgements. Returns the freed
+    /// bytes.
     pub fn drop_sent_frames(&mut self, is_needed: impl Fn(&F) -> bool) -> usize {
         let before = self.bytes;
-        for entry in &mut self.in_flight {
+        for entry in self.in_flight.iter_mut().skip(usize::from(self.skipped)) {
             if let Stage::Sent(frame, bytes) = &entry.stage
                 && !is_needed(frame)
             {

@@ -93,6 +93,32 @@ fn a_dropped_frame_is_not_resent_but_keeps_its_identifier() {
 }
 
 #[test]
+fn exactly_the_skipped_frames_are_kept_in_any_order_of_acknowledgements() {
+    let limits = WindowLimits { in_flight_messages_max: 100, messages_max: 100, bytes_max: 100 };
+    // Each pair of bits sends a message, or acknowledges one of the first three.
+    for script in 0..1_usize << 16 {
+        let (mut window, mut open, mut latest) = (Window::default(), Vec::<(u16, u32)>::new(), 0);
+        for tick in 0..8_u32 {
+            let choice = (script >> (2 * tick)) & 3;
+            if choice == 3 || choice >= open.len() {
+                let Offer::Send(identifier) = window.offer(|| 'a', 1, tick, &limits) else {
+                    panic!("there is room")
+                };
+                open.push((identifier, tick));
+            } else {
+                let (identifier, _) = open.remove(choice);
+                assert_eq!(window.answered(identifier, Answer::Acknowledged), Ok(()));
+                latest = identifier.max(latest);
+            }
+        }
+        let (skipped, unanswered): (Vec<_>, Vec<_>) = open.into_iter().partition(|it| it.0 < latest);
+        assert_eq!(window.unanswered_ticks(50), unanswered.first().map_or(0, |it| 50 - it.1), "{script:#b}");
+        assert_eq!(window.drop_sent_frames(|_| false), unanswered.len(), "{script:#b}");
+        assert!(window.overdue(50, 1).map(|it| it.0).eq(skipped.iter().map(|it| it.0)), "{script:#b}");
+    }
+}
+
+#[test]
 fn with_qos_2_a_message_is_freed_by_pubrec_and_its_identifier_by_pubcomp() {
     let mut window = Window::default();
     offer(&mut window, 'A');

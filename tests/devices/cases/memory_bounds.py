@@ -1,14 +1,17 @@
 """What a node counts as its memory, and work that would multiply that memory."""
 
+import itertools
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from capped import CappedNode
 from clients import PASSWORD
 from nodes import Node
 from raw_client import RawClient
+from raw_mqtt import PINGREQ, PUBLISH, packet
 from rest import OK, RESOURCE_EXHAUSTED, Api
-from stage import same, until
+from stage import PATIENCE_S, Stage, same, until
 
 MIB = 1 << 20
 
@@ -67,3 +70,32 @@ def simultaneous_listings_stay_within_the_limit(stage):
         # On a busy machine, the last calls can wait too long.
         same(set(codes) - {RESOURCE_EXHAUSTED}, {OK})
     print(node.check_memory())
+
+
+def ignored_messages_are_resent_when_memory_is_short(stage: Stage) -> None:
+    """The node dropped its copy of a message that a busy client had left unacknowledged, and never resent it."""
+    settings = {"ROOKERY_NODE__MEMORY_BYTES_MAX": "64 MiB", "ROOKERY_LIMITS__REDELIVERY_INTERVAL_S": "6"}
+    node = with_broker(Node(stage, settings=settings).up())
+    publisher, numbers = RawClient.connected(node, "home"), itertools.count()
+    full_readings = 0
+    while full_readings < 20:
+        full_readings = full_readings + 1 if node.metric("memory_used_bytes") >= 0.7 * 64 * MIB else 0
+        if not full_readings:
+            assert publisher.try_publish(f"settings/{next(numbers)}", size=200_000, retain=True)
+        time.sleep(0.1)
+
+    # The first client only pings. The second is always in the middle of a publish, and acknowledges a later message.
+    idle, busy = (RawClient.connected(node, "home").subscribe("jobs") for _ in range(2))
+    publisher.publish("jobs", ["ignored", "handled"], size=20_000)
+    first = {client: client.expect(PUBLISH) for client in (idle, busy)}
+    busy.answer(busy.expect(PUBLISH))
+    reading = busy.message(0, "readings", qos=0)
+    busy.send(reading[:4])
+
+    deadline = time.monotonic() + PATIENCE_S
+    while first:
+        assert time.monotonic() < deadline, f"{len(first)} of 2 clients get no resend"
+        idle.send(packet(PINGREQ))
+        busy.send(reading[4:] + reading[:4])
+        first = {client: message for client, message in first.items() if message not in list(client.available())}
+        time.sleep(0.2)

@@ -78,9 +78,11 @@ fn awaits_acknowledgements(outbox: &Outbox, link: &ConnectionState) -> bool {
 fn drop_resend_copies(outbox: &mut Outbox, link: &ConnectionState, time: ScanTime) -> usize {
     let is_unread = link.large_packet.get() == LargePacket::Waiting
         || paused_publisher(outbox, link, time).is_some_and(|it| it.is_full);
-    let is_sending = time.tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
+    // Once the node has handled all input, a missing acknowledgement was never sent, and the client needs the resend.
+    let has_input = link.is_held_up() || link.tail.try_borrow().is_ok_and(|tail| !tail.is_empty());
+    let is_sending = has_input && time.tick.wrapping_sub(outbox.deadlines.last_read_tick) <= 1;
     let Some(window) = outbox.acknowledgements.as_mut().map(|state| &mut state.window) else { return 0 };
-    let is_late = is_sending && window.oldest_ticks(time.tick) >= BACKLOG_TICKS_MAX;
+    let is_late = is_sending && window.unanswered_ticks(time.tick) >= BACKLOG_TICKS_MAX;
     if window.bytes() as u64 <= CONNECTION_BYTES || !is_unread && !is_late {
         return 0;
     }
