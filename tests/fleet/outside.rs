@@ -247,6 +247,29 @@ fn an_output_with_a_backlog_or_a_taken_alias_holds_nothing_else_back() {
     assert_eq!(site.json(&["output", "list"]), json!([]));
 }
 
+/// A name or alias that somebody had given to another device of the file rejected the whole file, so a stolen device
+/// stayed enabled.
+#[test]
+fn what_a_listed_device_got_outside_holds_nothing_else_back() {
+    let site = Site::new();
+    let fleet = |devices: &str| {
+        format!("registries: [{{name: plant, devices: [{{id: d1, name: pump}}, {devices}]}}]")
+    };
+    site.must_commit(&fleet("{id: d2}"), "");
+    site.must("device update pump --new-name fan");
+    site.must("device add-topic-aliases fan --topic-aliases up=$devices/d1/events");
+    for keys in ["name: fan", "topic_aliases: {up: '$devices/{id}/events'}"] {
+        let (code, _, stderr) =
+            site.commit(&fleet(&format!("{{id: d2, disabled: true}}, {{id: d3, {keys}}}")), "");
+        assert!(code == 1 && stderr.contains("skipping it"), "{stderr}");
+        assert_eq!(site.json(&["device", "get", "--id", "d2"])["disabled"], true);
+        site.must("device enable --id d2");
+    }
+    // A conflict within the file still rejects it.
+    let (code, _, stderr) = site.commit(&fleet("{id: d2, name: lamp}, {id: d3, name: lamp}"), "");
+    assert!(code == 1 && stderr.contains("nothing was changed"), "{stderr}");
+}
+
 /// A row that was enabled again stayed disabled, and a column `active` was ignored.
 #[test]
 fn a_table_enables_only_what_a_file_has_disabled() {

@@ -356,8 +356,9 @@ impl Apply {
         let is_foreign = |id: &str| {
             let listed = self.shared.listed.lock();
             let own = listed.options_of_device(&put, &options.merge, &catalog).file;
-            !listed.has_device(id)
-                && catalog.device(id).is_some_and(|it| own.is_some_and(|own| own.id != it.file))
+            listed.is_not_renamed(id)
+                || !listed.has_device(id)
+                    && catalog.device(id).is_some_and(|it| own.is_some_and(|own| own.id != it.file))
         };
         let (PutEntity::Device { registry, disabled, .. }, true) =
             (&put.entity, is_forbidden_by_state(&put, &error, &catalog, is_foreign))

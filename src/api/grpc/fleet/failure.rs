@@ -1,7 +1,6 @@
 //! Classifies the errors of fleet file objects: retry the object, report an invalid field, or abort the call.
 
-use super::conflict;
-use rookery_engine::domain::catalog::{Catalog, Limit, Put, PutEntity, Rejection, Resource};
+use rookery_engine::domain::catalog::{Catalog, Limit, PartKind, Put, PutEntity, Rejection, Resource};
 use rookery_engine::store::StoreError;
 use rookery_outputs::OutputError;
 
@@ -81,23 +80,25 @@ pub(super) fn field_of(error: &ApiError) -> &str {
     }
 }
 
-/// Whether the rest of the cluster, and no mistake in the file, forbids a put for a device: the quota is reached, or a
-/// device for which `is_foreign` holds has its name, alias or certificate.
+/// Whether the rest of the cluster, and no mistake in the file, forbids a put for a device: the quota is reached, or
+/// another device has its name, alias or certificate, and either got it outside a fleet file or `is_foreign`.
 pub(super) fn is_forbidden_by_state(
     put: &Put,
     error: &ApiError,
     catalog: &Catalog,
     is_foreign: impl Fn(&str) -> bool,
 ) -> bool {
+    let is_in_the_way = |id: &str, kind| is_foreign(id) || catalog.is_set_outside(id, kind);
     match rejection_of(error).filter(|_| matches!(put.entity, PutEntity::Device { .. })) {
         Some(Rejection::TooMany { limit: Limit::Devices, .. }) => true,
-        Some(rejection @ (Rejection::AliasConflict { .. } | Rejection::NameTaken { .. })) => {
-            conflict::conflicting_id(rejection).is_some_and(is_foreign)
-        }
+        Some(Rejection::AliasConflict { device, .. }) => is_in_the_way(device.as_str(), PartKind::Alias),
+        Some(Rejection::NameTaken { id, .. }) => is_in_the_way(id.as_str(), PartKind::Name),
         Some(Rejection::CertificateTaken { fingerprint }) => {
             let mut taken = put.credentials.certificates.iter().filter(|it| it.fingerprint == *fingerprint);
             taken.any(|it| {
-                catalog.holder_of_certificate(&it.digest).is_some_and(|owner| is_foreign(owner.id()))
+                catalog
+                    .holder_of_certificate(&it.digest)
+                    .is_some_and(|owner| is_in_the_way(owner.id(), PartKind::Certificate))
             })
         }
         _ => false,

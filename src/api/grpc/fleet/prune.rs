@@ -26,6 +26,8 @@ pub(super) struct ListedItems {
     /// By the ID of the registry or broker.
     spaces: HashMap<SmolStr, ListedSpace>,
     devices: HashSet<SmolStr>,
+    /// The devices that keep their name, although the file gives them another.
+    not_renamed: HashSet<SmolStr>,
 }
 
 struct ListedSpace {
@@ -64,6 +66,14 @@ impl ListedItems {
     /// As [`Self::add_device`], for an output.
     pub fn add_output(&mut self, space: &SpaceId, owner: FileId, catalog: &Catalog) -> bool {
         self.spaces.get_mut(space.as_str()).is_some_and(|it| it.listing.note(catalog, owner))
+    }
+
+    pub fn add_not_renamed(&mut self, id: &SmolStr) {
+        self.not_renamed.insert(id.clone());
+    }
+
+    pub fn is_not_renamed(&self, id: &str) -> bool {
+        self.not_renamed.contains(id)
     }
 
     pub fn has_device(&self, id: &str) -> bool {

@@ -96,6 +96,7 @@ impl ApplyContext {
         if let Some(entry) = &options.entry {
             return Box::pin(self.put_space(put, options, entry)).await;
         }
+        let states_name = put.attributes.name.is_some();
         let (merged, mut answer) = self.machine.read(|catalog| {
             let superseded_certificates = superseded::remove(&mut put, catalog);
             let has_outdated_certificate = superseded::may_be_outdated(&put, catalog);
@@ -115,6 +116,9 @@ impl ApplyContext {
         }
         let owner = merged.owner;
         let result = self.put(&put, merged, &mut answer).await?;
+        if states_name && put.attributes.name.is_none() {
+            self.listed.lock().add_not_renamed(&result.id);
+        }
         answer.records_writers |=
             self.machine.read(|catalog| self.listed.lock().add_device(&result.id, owner, catalog));
         Ok(AppliedPut { put, result: Some(result), answer })

@@ -4,7 +4,7 @@ use super::file_id::FileId;
 use super::file_write::FileWrite;
 use super::merge_options::{MergeOptions, UnappliedPart};
 use super::part_merge::PartMerge;
-use super::writer_table::{CLUSTER_SCOPE, FleetPart, PartWriter};
+use super::writer_table::{CLUSTER_SCOPE, FleetPart, PartKind, PartWriter};
 use crate::domain::catalog::command::{AttributedChange, Command};
 use crate::domain::catalog::entity::Device;
 use crate::domain::catalog::gates::Gate;
@@ -115,6 +115,12 @@ impl Catalog {
         let mut merge = PartMerge::new(self, options, CLUSTER_SCOPE, false);
         merge.allows_addition(part, title);
         merge.unapplied.pop()
+    }
+
+    /// Whether a part of this kind was set or added outside a fleet file, and no file has stated it since.
+    pub fn is_set_outside(&self, scope: &str, kind: PartKind) -> bool {
+        let mut writers = self.writers.parts_of(scope).iter().filter(|(part, _)| part.kind == kind);
+        writers.any(|(_, writer)| writer.outside.is_some_and(|it| !it.is_deletion))
     }
 
     /// The command with which a file closes or removes an object that it prunes.
