@@ -60,7 +60,7 @@ fn the_status_says_who_is_online_and_how_much_flows() {
     });
     assert!(flows, "what is published is counted");
     let people = run(&node, &["status"]);
-    assert!(people.contains("healthy") && people.contains("registries   1 of 1 online"), "{people}");
+    assert!(people.contains("healthy") && people.contains("backends     1 of 1 online"), "{people}");
 }
 
 /// `cluster status` ended with 0, `/readyz?verbose` said `storage ok`, and the log had no line.

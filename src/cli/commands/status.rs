@@ -238,9 +238,7 @@ impl Summary<'_> {
             let count = |field| fleet.get(kind).and_then(|of_kind| of_kind.number(field)).unwrap_or(0);
             if matches!(kind, "devices" | "registries") || count("total") > 0 {
                 let (total, last) = (count("total"), count("last_online"));
-                // Piped output keeps the label that scripts parse.
-                let label =
-                    if kind == "registries" && terminal::width().is_some() { "backends" } else { kind };
+                let label = if kind == "registries" { "backends" } else { kind };
                 match fleet.text("stale_since") {
                     "" => say(label, &format!("{} of {total} online", count("online"))),
                     since => say(
