@@ -92,6 +92,11 @@ cases!(exactly_once in exactly_once {
     awkward_payloads(postgres),
 });
 
+cases!(alarm_batches in alarm_batches {
+    first_message_of_a_device_from_another_node,
+    a_paused_or_lagging_rule_delays_no_other,
+});
+
 cases!(alarm_faults in alarm_faults { closed_before_the_deadline, unchanging_messages_write_nothing });
 
 cases!(lifecycle in lifecycle {
