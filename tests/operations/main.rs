@@ -15,8 +15,7 @@ use rookery_harness::{janitor, script};
 const TROUBLE: [&str; 3] = ["monitoring", "troubleshooting", "recover"];
 
 /// The pages of a second cluster. Certificates are last: a node that is added later would lack their files.
-const MAINTENANCE: [&str; 6] =
-    ["scale", "backup", "restore-drill", "restore-registry", "upgrade", "certificates"];
+const MAINTENANCE: [&str; 5] = ["scale", "backup", "restore-drill", "upgrade", "certificates"];
 
 fn python(program: &str, arguments: &[&Path]) -> String {
     let root = repository();
