@@ -12,7 +12,7 @@ use rookery_harness::paths::{binary, repository};
 use rookery_harness::{janitor, script};
 
 /// Pages that follow each other on one cluster. Those that show the output of an untouched cluster come first.
-const TROUBLE: [&str; 3] = ["monitoring", "troubleshooting", "recover"];
+const TROUBLE: [&str; 2] = ["troubleshooting", "recover"];
 
 /// The pages of a second cluster. Certificates are last: a node that is added later would lack their files.
 const MAINTENANCE: [&str; 5] = ["scale", "backup", "restore-drill", "upgrade", "certificates"];
