@@ -1,4 +1,4 @@
-//! The specification's numbers: every topic case has its test, every undocumented choice its line in the docs.
+//! The specification's numbers: every topic case has its test, every undocumented choice its row in a list.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,9 @@ const TOPIC_CASES: std::ops::RangeInclusive<u32> = 1..=158;
 const UNDOCUMENTED: [(char, u32); 6] = [('A', 12), ('D', 9), ('I', 9), ('M', 14), ('P', 10), ('T', 24)];
 
 /// Where the choices are listed.
+const CHOICES: &str = "tests/tidy/choices.md";
+
+/// The manual's page, which lists the choices that matter to somebody who migrates.
 const COMPATIBILITY: &str = "docs/reference/compatibility.md";
 
 #[test]
@@ -47,10 +50,8 @@ fn case_number(word: &str) -> Option<u32> {
 
 #[test]
 fn every_undocumented_choice_is_listed_and_cited_unless_deferred() {
-    let listed = files(&["compatibility.md"]).into_iter().find(|file| file.path == COMPATIBILITY);
-    let Some(listed) = listed else {
-        return report(vec![Finding::new(COMPATIBILITY, 0, "missing; it lists every U-… id")]);
-    };
+    let mut lists = files(&[".md"]);
+    lists.retain(|file| file.path == CHOICES || file.path == COMPATIBILITY);
     let cited: String = sources()
         .iter()
         .filter(|it| !it.path.starts_with("tests/tidy/"))
@@ -58,16 +59,19 @@ fn every_undocumented_choice_is_listed_and_cited_unless_deferred() {
         .collect();
     let mut findings = Vec::new();
     for id in undocumented() {
-        let row =
-            listed.text.lines().enumerate().find(|(_, line)| line.starts_with('|') && mentions(line, &id));
-        let Some((number, row)) = row else {
-            findings.push(Finding::new(COMPATIBILITY, 0, format!("no row for {id}")));
+        let row = lists.iter().find_map(|list| {
+            let mut lines = list.text.lines().enumerate();
+            let (number, row) = lines.find(|(_, line)| line.starts_with('|') && mentions(line, &id))?;
+            Some((list, number, row))
+        });
+        let Some((list, number, row)) = row else {
+            findings.push(Finding::new(CHOICES, 0, format!("no row for {id}")));
             continue;
         };
         // What a row does not defer is implemented.
         if !row.to_lowercase().contains("deferred") && !mentions(&cited, &id) {
             let rule = format!("{id} is not deferred, but no source file cites it");
-            findings.push(Finding::new(COMPATIBILITY, number + 1, rule));
+            findings.push(Finding::new(&list.path, number + 1, rule));
         }
     }
     report(findings);
