@@ -270,6 +270,40 @@ fn what_a_listed_device_got_outside_holds_nothing_else_back() {
     assert!(code == 1 && stderr.contains("nothing was changed"), "{stderr}");
 }
 
+/// One registry too many rejected the whole file, so a stolen device stayed enabled.
+#[test]
+fn a_quota_holds_nothing_else_back() {
+    let site = Site::with(&[
+        ("ROOKERY_QUOTAS__REGISTRIES_MAX", "1"),
+        ("ROOKERY_QUOTAS__BROKERS_MAX", "1"),
+        ("ROOKERY_QUOTAS__OUTPUTS_PER_SPACE_MAX", "1"),
+    ]);
+    let output = |name: &str| format!("outputs: [{{name: {name}, http: {{url: 'https://hook.invalid/'}}}}]");
+    let plant = |name: &str, disabled: bool| {
+        format!("{{name: plant, {}, devices: [{{id: d1, disabled: {disabled}}}]}}", output(name))
+    };
+    let (healthy, stolen) = (plant("hook", false), plant("hook", true));
+    let farm = format!(
+        "{{name: farm, {}, devices: [{{id: d2, passwords: {{main: {{generate: true}}}}}}]}}",
+        output("hook")
+    );
+    let users = "authenticators: [{name: users, url: 'https://users.invalid/', registry: farm}]";
+    for (rest, skipped) in [
+        (format!("registries: [{farm}, {stolen}]\n{users}"), 4),
+        (format!("  - {{name: yard, {}}}\nregistries: [{stolen}]", output("hook")), 2),
+        // The old output stays until there is room for the new one.
+        (format!("registries: [{}]", plant("renamed", true)), 2),
+    ] {
+        let commit = |text: &str| site.commit(&format!("brokers:\n  - {{name: hall}}\n{text}"), "--prune");
+        let (code, _, stderr) = commit(&format!("registries: [{healthy}]"));
+        assert_eq!(code, 0, "{stderr}");
+        let (code, _, stderr) = commit(&rest);
+        assert_eq!((code, stderr.matches("skipping it").count()), (1, skipped), "{stderr}");
+        assert_eq!(site.json(&["device", "get", "--id", "d1"])["disabled"], true);
+        assert_eq!(site.json(&["output", "list"])[0]["name"], "hook");
+    }
+}
+
 /// A row that was enabled again stayed disabled, and a column `active` was ignored.
 #[test]
 fn a_table_enables_only_what_a_file_has_disabled() {

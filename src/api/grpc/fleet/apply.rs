@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
     Catalog, Change, Command, Device, MergeOptions, Mutation, Put, PutAttributes, PutChange, PutCredentials,
-    PutEntity, PutResult, Rejection, SkipRemedy, UnappliedPart, UnlistedFate,
+    PutEntity, PutResult, Rejection, UnlistedFate,
 };
 use rookery_engine::domain::id::{FolderId, OperationId};
 use rookery_engine::domain::principal::SpaceId;
@@ -31,7 +31,9 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::author::Author;
-use super::failure::{aborts_call, field_of, is_forbidden_by_state, may_succeed_on_retry, rejection_of};
+use super::failure::{
+    aborts_call, field_of, is_forbidden_by_state, is_over_quota, may_succeed_on_retry, rejection_of,
+};
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
 use super::put::{AppliedPut, ApplyContext, PutAttempt};
@@ -258,6 +260,14 @@ impl Apply {
         self.identities.recognize(&self.shared.call.given, entries);
         for (number, wanted, flags) in self.identities.take_listed()? {
             let result = self.identities.put(wanted, flags, self.outputs.spaces()).await;
+            // It may name a registry or broker that was skipped.
+            let may_lack_space = self.outputs.has_skipped_owners();
+            let result = result.or_else(|error| {
+                match is_over_quota(&error) || may_lack_space && !aborts_call(&error) {
+                    true => Ok(report::skipped(&error)),
+                    false => Err(error),
+                }
+            });
             self.report(number, result).await?;
         }
         Ok(())
@@ -344,7 +354,7 @@ impl Apply {
         self.answer(pb::ApplyResponse { number, ..answer }).await
     }
 
-    /// Skips a device that the rest of the cluster has no room for, except for disabling it. Rejects any other object.
+    /// Skips an object that the rest of the cluster has no room for, except for disabling a device. Rejects any other.
     async fn skip_or_refuse(
         &mut self,
         number: u64,
@@ -360,12 +370,20 @@ impl Apply {
                 || !listed.has_device(id)
                     && catalog.device(id).is_some_and(|it| own.is_some_and(|own| own.id != it.file))
         };
-        let (PutEntity::Device { registry, disabled, .. }, true) =
-            (&put.entity, is_forbidden_by_state(&put, &error, &catalog, is_foreign))
-        else {
+        let is_device = matches!(put.entity, PutEntity::Device { .. });
+        if is_device && self.outputs.is_owner_skipped(number) {
+            return self
+                .answer(pb::ApplyResponse { number, ..report::skipped(&"its registry was skipped") })
+                .await;
+        }
+        if !is_forbidden_by_state(&put, &error, &catalog, is_foreign) {
             return self.refuse(number, error).await;
+        }
+        let skipped = report::skipped(&error);
+        let PutEntity::Device { registry, disabled, .. } = &put.entity else {
+            self.outputs.note_skipped_owner(number);
+            return self.answer(pb::ApplyResponse { number, ..skipped }).await;
         };
-        let skipped = report::answer_of(&UnappliedPart::skipped("", error.to_string(), SkipRemedy::Other));
         let Some(device) = superseded::existing_device(&put, &catalog) else {
             return self.answer(pb::ApplyResponse { number, ..skipped }).await;
         };

@@ -80,8 +80,20 @@ pub(super) fn field_of(error: &ApiError) -> &str {
     }
 }
 
-/// Whether the rest of the cluster, and no mistake in the file, forbids a put for a device: the quota is reached, or
-/// another device has its name, alias or certificate, and either got it outside a fleet file or `is_foreign`.
+/// Whether the cluster has no room for another object of this kind.
+pub(super) fn is_over_quota(error: &ApiError) -> bool {
+    use Limit::{Authenticators, Brokers, Devices, Issuers, Outputs, OutputsPerSpace, Registries};
+    matches!(
+        rejection_of(error),
+        Some(Rejection::TooMany {
+            limit: Registries | Brokers | Devices | Outputs | OutputsPerSpace | Issuers | Authenticators,
+            ..
+        })
+    )
+}
+
+/// Whether the rest of the cluster, and no mistake in the file, forbids a put: a quota is reached, or
+/// another device has the device's name, alias or certificate, and either got it outside a fleet file or `is_foreign`.
 pub(super) fn is_forbidden_by_state(
     put: &Put,
     error: &ApiError,
@@ -90,7 +102,6 @@ pub(super) fn is_forbidden_by_state(
 ) -> bool {
     let is_in_the_way = |id: &str, kind| is_foreign(id) || catalog.is_set_outside(id, kind);
     match rejection_of(error).filter(|_| matches!(put.entity, PutEntity::Device { .. })) {
-        Some(Rejection::TooMany { limit: Limit::Devices, .. }) => true,
         Some(Rejection::AliasConflict { device, .. }) => is_in_the_way(device.as_str(), PartKind::Alias),
         Some(Rejection::NameTaken { id, .. }) => is_in_the_way(id.as_str(), PartKind::Name),
         Some(Rejection::CertificateTaken { fingerprint }) => {
@@ -101,6 +112,6 @@ pub(super) fn is_forbidden_by_state(
                     .is_some_and(|owner| is_in_the_way(owner.id(), PartKind::Certificate))
             })
         }
-        _ => false,
+        _ => is_over_quota(error),
     }
 }

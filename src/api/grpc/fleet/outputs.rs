@@ -21,6 +21,7 @@ use rookery_outputs::{OutputError, Outputs};
 use rookery_proto::rookery::fleet::v1 as pb;
 use rookery_proto::rookery::outputs::v1::Output as OutputKeys;
 
+use super::failure::is_over_quota;
 use super::prune::ListedItems;
 use super::put::ApplyContext;
 use super::target::PutTarget;
@@ -54,13 +55,17 @@ pub(super) struct FileOutputs {
     listed_bytes: usize,
     /// The successfully applied, and therefore authorized, registries and brokers, by stream position.
     spaces: BTreeMap<u64, SpaceId>,
+    /// The stream positions of those that a quota has no room for.
+    skipped_spaces: BTreeSet<u64>,
     kept: BTreeSet<(SpaceId, String)>,
+    /// Whether a quota had no room for an output. It may be meant to replace one, so none is pruned.
+    is_incomplete: bool,
 }
 
 impl FileOutputs {
     pub fn new(outputs: Arc<Outputs>, shared: Arc<ApplyContext>) -> Self {
-        let (listed, listed_bytes, spaces, kept) = Default::default();
-        Self { outputs, shared, listed, listed_bytes, spaces, kept }
+        let (listed, listed_bytes, spaces, skipped_spaces, kept) = Default::default();
+        Self { outputs, shared, listed, listed_bytes, spaces, skipped_spaces, kept, is_incomplete: false }
     }
 
     /// Defers an output. The error includes the output's stream position.
@@ -88,13 +93,40 @@ impl FileOutputs {
         self.spaces.insert(number, space);
     }
 
+    pub fn note_skipped_owner(&mut self, number: u64) {
+        self.skipped_spaces.insert(number);
+    }
+
+    pub fn has_skipped_owners(&self) -> bool {
+        !self.skipped_spaces.is_empty()
+    }
+
+    /// Whether the last registry or broker before this stream position was skipped.
+    pub fn is_owner_skipped(&self, number: u64) -> bool {
+        self.skipped_spaces.range(..number).next_back()
+            > self.spaces.range(..number).next_back().map(|it| it.0)
+    }
+
     /// The registries and brokers of the file.
     pub fn spaces(&self) -> Vec<SpaceId> {
         self.spaces.values().cloned().collect()
     }
 
     /// Creates or updates an output to match the file, as far as the rule allows.
-    pub async fn put(&mut self, mut listed: ListedOutput) -> Result<pb::ApplyResponse, ApiError> {
+    pub async fn put(&mut self, listed: ListedOutput) -> Result<pb::ApplyResponse, ApiError> {
+        if self.is_owner_skipped(listed.number) {
+            return Ok(report::skipped(&"its registry or broker was skipped"));
+        }
+        match self.merge_and_put(listed).await {
+            Err(error) if is_over_quota(&error) => {
+                self.is_incomplete = true;
+                Ok(report::skipped(&error))
+            }
+            result => result,
+        }
+    }
+
+    async fn merge_and_put(&mut self, mut listed: ListedOutput) -> Result<pb::ApplyResponse, ApiError> {
         let no_owner = || FieldViolation::new("registry_id", "its registry or broker was refused");
         let space = self.spaces.get(&listed.owner).ok_or_else(no_owner)?.clone();
         let (shared, catalog) = (&self.shared, self.shared.machine.read(Catalog::clone));
@@ -178,6 +210,9 @@ impl FileOutputs {
                     &FleetPart::new(PartKind::Output, &output.name),
                     is_listed_kind,
                 ) {
+                    UnlistedFate::Remove if self.is_incomplete && !self.may_discard(output) => {
+                        staying.push(self.not_removed(output, "a skipped output may replace it".to_owned()));
+                    }
                     UnlistedFate::Remove => match alarms_of(catalog, output) {
                         Some(alarms) if !self.may_discard(output) => {
                             staying.push(self.not_removed(output, format!("the rule has {alarms}")));

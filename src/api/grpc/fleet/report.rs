@@ -52,3 +52,8 @@ fn unapplied_to_pb(part: &UnappliedPart) -> pb::UnappliedPart {
         text: part.to_string(),
     }
 }
+
+/// The response for an object that is skipped as a whole.
+pub(super) fn skipped(reason: &impl ToString) -> pb::ApplyResponse {
+    answer_of(&UnappliedPart::skipped("", reason.to_string(), SkipRemedy::Other))
+}
