@@ -27,6 +27,8 @@ HELM_3_VERSION = "3.19.0"
 MDBOOK_VERSION = "0.5.2"
 VAULT_VERSION = "2.0.1"
 
+ALERTMANAGER_VERSION = "0.35.0"
+ALERTMANAGER = TESTS / f".cache/alertmanager-{ALERTMANAGER_VERSION}"
 KEYCLOAK_VERSION = "26.8.4"
 KEYCLOAK_ARCHIVE = TESTS / f".cache/keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz"
 
@@ -66,7 +68,7 @@ TOOLS = {
     "cc": Tool({"gcc": "cc", "libc6-dev": "/usr/include/stdio.h"}),
     # Commands that the harness runs for every node.
     "server": Tool({"openssl": "openssl", "procps": "kill", "util-linux": "setpriv"}),
-    "alertmanager": Tool({"prometheus-alertmanager": "prometheus-alertmanager"}),
+    "alertmanager": Tool(runtimes=GO),
     "arm64": Tool(
         {
             "gcc-aarch64-linux-gnu": "aarch64-linux-gnu-gcc",
@@ -157,6 +159,7 @@ def set_environment() -> None:
     for name in ("buf", "cargo-deny", "grpcurl", "helm", "mdbook", "vault"):
         os.environ["PATH"] += f":{TESTS / '.cache' / name / 'bin'}"
     os.environ["ROOKERY_TEST_PYTHON"] = str(PYTHON)
+    os.environ.setdefault("ROOKERY_ALERTMANAGER", str(ALERTMANAGER))
     if os.environ.get("CI"):
         # CI compiles only once.
         os.environ.setdefault("CARGO_INCREMENTAL", "0")
@@ -224,6 +227,7 @@ class Installer:
 
     def _install_other_packages(self, name: str) -> None:
         downloads: dict[str, Callable[[], bool]] = {
+            "alertmanager": self._install_alertmanager,
             "buf": lambda: self._install_go_program(name, f"buf={BUF_VERSION}", "github.com/bufbuild/buf/cmd/buf"),
             "cargo-deny": self._install_cargo_deny,
             "grpcurl": lambda: self._install_go_program(
@@ -256,6 +260,13 @@ class Installer:
             stamp.write_text(manifest.read_text())
         else:
             self._missing[name].append(packages)
+
+    def _install_alertmanager(self) -> bool:
+        """ROOKERY_ALERTMANAGER can name another release."""
+        if shutil.which(os.environ["ROOKERY_ALERTMANAGER"]):
+            return True
+        command: Command = [Path(__file__).with_name("build-alertmanager"), ALERTMANAGER_VERSION, ALERTMANAGER]
+        return self._execute("Alertmanager", command).has_passed
 
     def _install_cargo_deny(self) -> bool:
         """Prefers the binary from conda-forge, because compiling takes several minutes."""

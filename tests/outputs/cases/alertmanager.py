@@ -1,6 +1,6 @@
 """`format: alertmanager`, against a webhook and against the real program.
 
-ROOKERY_ALERTMANAGER names another release than Debian's."""
+The test runner builds the current release, unless ROOKERY_ALERTMANAGER names another program."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from nodes import cluster, until_serving, until_whole
 from plant import DEVICES, OUTPUTS, REGISTRY
 from proxies import let_time_pass
 from receiver import Receiver
-from stage import HOST, Server, installed, listens, same, until
+from stage import HOST, Server, listens, same, until
 
 from cases.alarm_handling import add_recipe, manual, post
 from cases.alarms import OFF, ON, Site, rule, seconds
@@ -74,7 +74,7 @@ class Alertmanager(Server):
             receivers: [{{name: pager, webhook_configs: [{{url: "{self.pager.url}"}}]}}]
             """
         file = stage.file("alertmanager.yaml", textwrap.dedent(settings) + manual(HEADING, 1))
-        program = os.environ.get("ROOKERY_ALERTMANAGER") or installed(*["prometheus-alertmanager"] * 2)
+        program = os.environ["ROOKERY_ALERTMANAGER"]
         flags = [f"--config.file={file}", f"--storage.path={stage.folder / 'alerts'}", "--cluster.listen-address="]
         super().__init__(stage, "alertmanager", [program, *flags, f"--web.listen-address={HOST}:{self.port}"])
 
@@ -95,11 +95,16 @@ class Alertmanager(Server):
     def listed(self, query=""):
         return {identity(it["labels"]) for it in self.call(query)}
 
+    def notifications(self):
+        alerts = [alert for request in self.pager.accepted() for alert in request.json()["alerts"]]
+        return [(identity(it["labels"]), it["status"]) for it in alerts]
+
+    def paged(self):
+        return {alert for alert, status in self.notifications() if status == "firing"}
+
     def paging(self):
         """The alerts whose last notification says that they fire."""
-        alerts = [alert for request in self.pager.accepted() for alert in request.json()["alerts"]]
-        last = {identity(it["labels"]): it["status"] for it in alerts}
-        return {alert for alert, status in last.items() if status == "firing"}
+        return {alert for alert, status in dict(self.notifications()).items() if status == "firing"}
 
     def until_agreed(self, node, *, with_pager=True):
         """The promised time is `resolve_timeout` and two minutes."""
@@ -137,10 +142,14 @@ def outages(stage):
     alertmanager.stop()
     report(site, range(3), OFF)
     report(site, range(3, 5), OFF, ON)
-    report(site, range(10, 20), ON, OFF)
+    report(site, range(10, 60), ON, OFF)
     alertmanager.pager.requests.clear()
     alertmanager.up()
     site.until_status("alertmanager", waiting=0)
+    # 200 alarms came and went during the outage, and as many short spikes follow. Each must page, and then resolve.
+    report(site, range(60, 110), ON, OFF)
+    spikes = {("probe", device, str(key)) for device in DEVICES for key in range(10, 110)}
+    until(lambda: spikes <= alertmanager.paged(), lambda: f"{spikes - alertmanager.paged()} page")
     # Since release 0.32, it can apply close updates in the wrong order. These are the two possible results.
     labels = {"alertname": "probe", "severity": "warning", "registry_id": REGISTRY, "device_id": "d1"}
     long_ago = {"startsAt": "2020-01-01T00:00:00Z", "endsAt": "2020-01-01T00:01:00Z"}
