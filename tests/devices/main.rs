@@ -450,6 +450,7 @@ cases!(reader {
 cases!(backlogs {
     a_full_output_rejects_only_its_messages,
     a_full_output_stops_neither_alarms_nor_replies,
+    a_review_knows_that_a_state_was_rejected,
     an_age_limit_holds_up_nobody,
     a_stored_age_limit_stays_unlimited,
     a_forgotten_session_gives_way,

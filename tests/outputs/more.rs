@@ -60,7 +60,7 @@ cases!(alarm_readings in alarm_readings {
 });
 cases!(alarms_console in alarms_console { on_a_desktop, on_a_phone_in_russian, hundreds_of_alarms });
 cases!(alarm_handling in alarm_handling { while_the_old_format_is_held });
-cases!(alarm_watch in alarm_watch { while_nodes_fail });
+cases!(alarm_watch in alarm_watch { with_a_slow_client, while_nodes_fail });
 cases!(alertmanager in alertmanager { outages, recipes });
 cases!(tutorials in tutorials { api_clients });
 cases!(editor in editor { child_target, republish_target });

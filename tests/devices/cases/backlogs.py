@@ -156,6 +156,33 @@ def a_full_output_stops_neither_alarms_nor_replies(stage):
     assert "alarm_rule_problem" not in str(red.api.get("warnings"))
 
 
+def a_review_knows_that_a_state_was_rejected(stage):
+    """A review raised an alarm again from the stored state, after a rejected state had cleared it."""
+    node, archive = Node(stage).up(), Receiver(stage)
+    red = Team(node, "red")
+    node.run("quota", "set", "red", "--queue-bytes=4MiB")
+    red.api.call(*red.output("archive", archive.url, topics=[EVENTS, f"{STATE}/+"], format="raw"))
+    node.run("output", "pause", "archive")
+
+    def until_active(limit, *keys):
+        def active():
+            return sorted(it["key"] for it in red.api.get("alarms")["alarms"])
+
+        red.api.call("PUT", "spaces/red/outputs/hot", {"topics": [f"{STATE}/+"], "alarm": {"raise": f"json > {limit}"}})
+        until(lambda: active() == list(keys), lambda: f"{keys} in {active()}")
+
+    device = red.device()
+    device.publish(b"120", topic=f"{STATE}/boiler")
+    device.publish(b"70", topic=f"{STATE}/pipe")
+    until_active(80, "boiler")
+    publish_large(device, 10)
+    until(lambda: output_status(red)["fillPercent"] == 100, "the output is full")
+    same(device.verdict_on(b"20", f"{STATE}/boiler"), QUOTA_EXCEEDED)
+    until_active(80)
+    # The pipe's alarm shows that the review has finished.
+    until_active(60, "pipe")
+
+
 def an_age_limit_holds_up_nobody(stage):
     """An output with only `queue.age` became full, and its messages were rejected."""
     node, url = Node(stage).up(), Receiver(stage).url

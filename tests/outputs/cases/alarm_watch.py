@@ -11,6 +11,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 import urllib.parse
 
 from nodes import TOKEN, cluster, until_serving, until_whole
@@ -30,6 +31,7 @@ class Watch:
     def __init__(self, stage, token=TOKEN, **query):
         self.token, self.path = token, f"/rookery/v1/alarms:watch?{urllib.parse.urlencode(query)}"
         self.alarms, self.lines, self.faults, self.reader, self.socket = {}, [], [], None, None
+        self.may_read = threading.Lock()
         stage.callback(self.disconnect)
 
     def connect(self, node):
@@ -55,7 +57,8 @@ class Watch:
             for text in connection.getresponse():
                 if not text.endswith(b"\n"):
                     break
-                line = json.loads(text)
+                with self.may_read:
+                    line = json.loads(text)
                 if line.get("synced"):
                     self.alarms = incoming
                 elif alarm := line.get("alarm"):
@@ -194,6 +197,29 @@ def in_the_cli(site):
     site.evaluate("d4", "door", ON)
     process.send_signal(signal.SIGCONT)
     same(until_lines(6)[4:], [("d4", RAISED), ("d3", "cleared")])
+
+
+def with_a_slow_client(stage):
+    """The client reads nothing during more events than the node and the sockets can hold."""
+    site, count, start = Site(stage), 20_000, int(time.time()) - 86_400
+    alarm = {"raise": "item.on", "time": "item.at"}
+    site.set_rules(door=rule("door", alarm, each="json.items", fields={"n": "item.n", "padding": "json.padding"}))
+    watch = Watch(stage).connect(site.node)
+    watch.until_synced()
+    with watch.may_read:
+        for first in range(0, count, 200):
+            items = [{"n": n, "on": n % 2 == 0, "at": start + n} for n in range(first, first + 200)]
+            site.send("d1", "door", {"items": items, "padding": "x" * 900})
+        site.until_status("door", waiting=0)
+    until(lambda: not watch.reader.is_alive(), "the watch ends")
+    # On a slow machine, TCP gives up on the connection before the client reads the error.
+    if error := watch.lines[-1].get("error"):
+        assert error["code"] == UNAVAILABLE and "watch again" in error["message"], error
+    numbers = [it["alarm"]["fields"]["n"] for it in watch.lines if it.get("alarm")]
+    assert 0 < len(numbers) < count and numbers == list(range(len(numbers))), numbers
+    site.evaluate("d2", "door", {"items": [{"n": 0, "on": True, "at": start}], "padding": ""})
+    watch.connect(site.node).until_equal(site)
+    same(len(watch.alarms), 1)
 
 
 def while_nodes_fail(stage):
