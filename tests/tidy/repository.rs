@@ -149,7 +149,8 @@ impl Source {
     /// Whether the whole file is test code: a suite, or a child file of tests.
     pub fn is_test_file(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or_default();
-        let is_suite = self.path.starts_with("tests/") || self.path.contains("/tests/");
+        let is_suite =
+            self.path.starts_with("tests/") || self.path.contains("/tests/") || self.path.contains("_tests/");
         is_suite || name == "tests.rs" || name.ends_with("_tests.rs")
     }
 }
