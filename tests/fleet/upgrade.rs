@@ -71,3 +71,27 @@ fn files_do_nothing_new_to_a_fleet_of_the_previous_release() {
     assert!(!after.contains("sites/") && !after.contains("supplier") && after.contains("by-hand"), "{after}");
     assert!(after.contains("mailbox: \"1h\""), "the value from before the file is unknown: {after}");
 }
+
+/// The export had keys of format 12, so it was useless after a rollback.
+#[test]
+fn an_export_in_format_11_can_be_applied_by_the_previous_release() {
+    let site = Site::with(&[("ROOKERY_CLUSTER__HOLD_FORMAT", "11")]);
+    let outputs = "{name: hook, http: {url: 'https://hook.invalid/'}, queue: {age: 30d}}, \
+                   {name: hot, topics: ['$devices/+/events'], alarm: {raise: 'json > 80'}}";
+    site.write(
+        "fleet.yaml",
+        &format!("registries: [{{name: plant, outputs: [{outputs}], devices: [{{name: d}}]}}]"),
+    );
+    site.must("apply -f fleet.yaml");
+    site.write("export.yaml", &site.export());
+
+    let previous = program("ROOKERY_TEST_PREVIOUS_RELEASE");
+    let node = Node::launch(Launch::new(Path::new(&previous), &janitor::new_directory("node-")));
+    let mut command = Command::new(&previous);
+    command.args(["apply", "-f", "export.yaml"]).env_clear().current_dir(&site.folder);
+    command
+        .env("ROOKERY_ENDPOINT", node.address("api").to_string())
+        .env("ROOKERY_DATA_DIR", node.data_directory());
+    let (code, _, stderr) = told(&command.output().expect("it starts"));
+    assert_eq!(code, 0, "{stderr}");
+}

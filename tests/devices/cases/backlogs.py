@@ -216,6 +216,7 @@ def a_stored_age_limit_stays_unlimited(stage):
     assert "auto needs data format 12" in apply()
     assert "format 12" in apply(bytes="auto", code=1)
     upgrade(node, stage.program)
+    until(lambda: "recent_messages" in node.json("export")["registries"][0], "the catalog has the rules of format 12")
     apply("--dry-run")
     apply("--dry-run", bytes="unlimited")
     same(node.json("output", "get", "archive")["queue"], {"age": "30d"})

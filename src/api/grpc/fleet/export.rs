@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _, stream};
-use rookery_engine::domain::catalog::{Broker, Catalog, Device, Owner, PageRequest, Registry};
+use rookery_engine::domain::catalog::{Broker, Catalog, Device, Gate, Owner, PageRequest, Registry};
 use rookery_engine::domain::id::FolderId;
 use rookery_engine::domain::labels::Labels;
 use rookery_engine::domain::output::OutputSizeLimit;
@@ -13,6 +13,7 @@ use rookery_engine::domain::token::{ApiAction, ApiToken};
 use rookery_outputs::definition::queue_size;
 use rookery_outputs::gateways::GatewayBinding;
 use rookery_proto::rookery::fleet::v1 as pb;
+use rookery_proto::rookery::outputs::v1::output::Target;
 use rookery_thresholds::Threshold;
 use tonic::Status;
 
@@ -30,6 +31,23 @@ use crate::api::grpc::request::run_blocking;
 
 /// The number of devices per page.
 const DEVICES_AT_ONCE: Threshold = Threshold::new(100, 2);
+
+/// While the cluster can be rolled back, the previous release must be able to apply an export. In format 11, these
+/// keys only state what that release does anyway.
+fn omit_defaults_of_format_12(object: &mut pb::FleetObject) {
+    match &mut object.object {
+        Some(pb::fleet_object::Object::Registry(registry)) => registry.recent_messages = None,
+        Some(pb::fleet_object::Object::Output(output)) => {
+            if let Some(Target::Alarm(alarm)) = &mut output.target {
+                alarm.key = None;
+            }
+            if let Some(queue) = &mut output.queue {
+                queue.bytes.take_if(|bytes| *bytes == OutputSizeLimit::UNLIMITED.to_owned().into());
+            }
+        }
+        _ => {}
+    }
+}
 
 /// The position of a running export.
 struct ExportCursor {
@@ -109,7 +127,10 @@ fn identities(catalog: &Catalog, without_passwords: bool) -> Vec<pb::FleetObject
 impl ExportCursor {
     async fn next(&mut self) -> Result<Option<pb::FleetObject>, Status> {
         loop {
-            if let Some(object) = self.ready.pop_front() {
+            if let Some(mut object) = self.ready.pop_front() {
+                if !self.catalog.has(Gate::RECENT_MESSAGES) {
+                    omit_defaults_of_format_12(&mut object);
+                }
                 return Ok(Some(object));
             }
             if let Some((registry, page)) = self.devices.take() {
