@@ -126,7 +126,6 @@ def previous_values_survive_a_restore(stage):
     fleet.swarm.wake(fleet.pumps[:2])
     fleet.start("bad", firmware("2", waves=["100%"]))
     fleet.until_rollout("bad", "running", pending=1, succeeded=2)
-    fleet.control("pause", "bad")
     fleet.restore()
     # The maintenance window must not continue a rollout that may have been rolled back after the backup.
     fleet.until_rollout("bad", "paused", "restored", pending=1, succeeded=2)

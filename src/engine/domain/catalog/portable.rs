@@ -34,7 +34,7 @@ impl PortableRecords {
                 Arc::make_mut(command).leave_carrier(None);
                 true
             }
-            Record::Rollout(rollout) if rollout.state.is_paused_by_restoring() => {
+            Record::Rollout(rollout) if rollout.state == RolloutState::Running => {
                 Arc::make_mut(rollout).state = RolloutState::PausedByRestore;
                 true
             }

@@ -79,12 +79,6 @@ impl RolloutState {
         !self.reason().is_empty()
     }
 
-    /// Whether a restore changes the state to [`Self::PausedByRestore`]: whenever a plain `resume` would otherwise
-    /// start devices, although the rollout may have been canceled after the backup.
-    pub const fn is_paused_by_restoring(self) -> bool {
-        matches!(self, Self::Running | Self::PausedByOperator | Self::PausedForQuota)
-    }
-
     /// Whether the rollout has paused itself because of a problem.
     pub const fn is_halted(self) -> bool {
         matches!(self, Self::PausedForFailures | Self::PausedForQuota)

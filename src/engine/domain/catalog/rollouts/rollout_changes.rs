@@ -255,7 +255,7 @@ impl Catalog {
 
     /// Pauses the rollouts of a restored backup, because devices may have changed since the backup was taken.
     pub(in crate::domain::catalog) fn with_rollouts_paused(mut self) -> Self {
-        let affected = self.unfinished_rollouts().filter(|it| it.state.is_paused_by_restoring());
+        let affected = self.unfinished_rollouts().filter(|it| it.state == RolloutState::Running);
         for rollout in affected.cloned().collect::<Vec<_>>() {
             self.put_rollout(&Arc::new(Rollout {
                 state: RolloutState::PausedByRestore,
