@@ -28,6 +28,8 @@ const BLAMED_TOPICS_MAX: usize = 256;
 /// How many lanes may hold a page for which the pool has no room. With two, a large message in doubt can be compared
 /// with another.
 const OVERDRAWN_LANES_MAX: usize = 2;
+/// An empty lane keeps space for this many messages, so that light traffic needs no allocation.
+const SPARE_MESSAGES_MAX: usize = 4;
 
 /// Identifies a lane. `generation` changes each time this node starts reading the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +107,13 @@ struct Lane {
 impl Lane {
     fn can_lend(&self) -> bool {
         self.lent == 0 && !self.waiting.is_empty() && self.holds.len() < HOLDS_MAX
+    }
+
+    /// The pool counts only messages. Without this, each output would keep the space of its largest loan for good.
+    fn release_spare_capacity(&mut self) {
+        if self.waiting.capacity() > SPARE_MESSAGES_MAX + 2 * self.waiting.len() {
+            self.waiting.shrink_to_fit();
+        }
     }
 
     fn queue_for(&mut self, message: &LaneMessage) -> &mut VecDeque<LaneMessage> {
@@ -345,7 +354,8 @@ impl Lanes {
                 return Gathered::Until(hold_due.map_or(due, |other| other.min(due)));
             }
         }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let waiting: usize = free.iter().map(|lane| lane.waiting.len()).sum();
+        let (mut batch, mut bytes) = (Vec::with_capacity(waiting.min(limits.messages)), 0);
         for lane in free {
             let fits = |it: &LaneMessage, batch: &[LaneMessage], bytes: usize| {
                 batch.is_empty()
@@ -356,6 +366,7 @@ impl Lanes {
                 lane.lent += 1;
                 batch.push(next);
             }
+            lane.release_spare_capacity();
         }
         Gathered::Batch(LaneBatch { messages: batch, doubt: None })
     }

@@ -233,3 +233,21 @@ fn outputs_take_turns_with_messages_that_exceed_the_pool() {
         lanes.release_memory(memory);
     }
 }
+
+/// In a storm, each of 64 alarm rules kept the space of its backlog, and the node exceeded its limit.
+#[test]
+fn a_lane_keeps_no_space_for_a_backlog_that_it_has_delivered() {
+    let (mut lanes, now) = (Lanes::new(false), Instant::now());
+    lanes.set_partitions(1);
+    let asked = read(&mut lanes);
+    feed(&mut lanes, &asked, 0..1000, now);
+    let mut left = 1000;
+    while let Gathered::Batch(batch) = lanes.gather(LIMITS, false, now + LIMITS.wait) {
+        left -= batch.messages.len();
+        assert!(lanes.lanes[&0].waiting.capacity() <= SPARE_MESSAGES_MAX + 2 * left);
+        for message in &batch.messages {
+            lanes.settle(message);
+        }
+    }
+    assert_eq!(left, 0);
+}
