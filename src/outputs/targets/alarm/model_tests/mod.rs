@@ -4,6 +4,11 @@
 //! one `raised` and at most one `cleared`, nothing is active while it is muted, and the events add up to the list.
 //! Whenever the work has drained, each key that is bad has an alarm, and no key that is good has one.
 //!
+//! Without one of these mechanisms, the seed fails: item indexes in marks (4), marks (167), their fencing (217), the
+//! timers' wait for the backlog (597), skipping changed facts (937), numbered requests for reviews (43), records of
+//! times (44), of manual clears (158), of rejected states (1) and of due reviews (1085), the age rule (527), outdated
+//! keys (2) and the timers of mutes (8). No known seed needs a review's claim or its two waits for the backlog.
+//!
 //! `ROOKERY_ALARM_RUNS` sets the number of seeds, and `ROOKERY_TEST_SEED` the first one.
 
 mod oracle;
