@@ -145,9 +145,9 @@ impl SimulatedNode {
 
     /// The node does all that it can, and measures if that is due.
     pub fn step(&mut self) {
-        // The store renews the lease in real time.
+        // The lease expires in real time if the test is starved. The store needs this runtime to renew it.
         while !self.world.environment.lease.is_valid() {
-            std::thread::sleep(STEP);
+            self.run(async |_| tokio::time::sleep(STEP).await);
         }
         self.run(async |_| tokio::time::sleep(STEP).await);
         self.steps += 1;
