@@ -34,7 +34,8 @@ from stage import Stage
 
 DEVICES_MAX, RATE_MAX, SECONDS_MAX = 20_000, 20_000, 600
 # The columns for threads, with patterns of the threads' names.
-THREADS = {"clients": "actix", "queues": "partitions", "disk": "partition-disk|raft-log", "service": "service", "outputs": "outputs"}
+THREADS = {"clients": "actix", "queues": "partitions", "disk": "partition-disk|raft-log", "service": "service|streams",
+           "outputs": "outputs"}
 COUNTERS = {"catalog": "log_sync_seconds_count", "partitions": "queue_sync_seconds_count", "misses": "route_misses_total"}
 COLUMNS = ["CPU", *THREADS, "other", *COUNTERS, "log kB", "sleeps", "bunch", "p50", "p99"]
 GROUPS = f"{'':11}{'CPU of the threads':^66}{'fsyncs':^22}{'routes':>11}{'':33}{'to PUBACK, ms':>22}"

@@ -14,6 +14,8 @@ from stage import HOST, PATIENCE_S
 PASSWORD = "Passw0rdOfTheTests"
 SESSION_EXPIRY = b"\x11" + (3600).to_bytes(4)
 CONCURRENT_LOGINS = 100
+# One for each binary. `select` takes only descriptors below 1024, so they are opened before any client.
+POLLS = [select.epoll(), select.epoll()]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -117,7 +119,7 @@ class Clients:
     """All clients of one cluster."""
 
     def __init__(self, version: int) -> None:
-        self.version, self.poll = version, select.epoll()
+        self.version, self.poll = version, POLLS.pop()
         self.by_descriptor: dict[int, Client] = {}
         self.unacknowledged = 0
         # The time to each PUBACK.
