@@ -109,7 +109,7 @@ impl Lane {
         self.lent == 0 && !self.waiting.is_empty() && self.holds.len() < HOLDS_MAX
     }
 
-    /// The pool counts only messages. Without this, each output would keep the space of its largest loan for good.
+    /// The pool does not count unused capacity, so a lane must not keep the capacity of its largest backlog.
     fn release_spare_capacity(&mut self) {
         if self.waiting.capacity() > SPARE_MESSAGES_MAX + 2 * self.waiting.len() {
             self.waiting.shrink_to_fit();
