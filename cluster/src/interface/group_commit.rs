@@ -4,7 +4,7 @@
 //! are proposed together, once per interval. The intervals are aligned to the system clock, which lets all nodes share
 //! one commit without any coordination. A wrong clock only makes the batches smaller.
 //!
-//! Unless the operator states an interval, partitions on fast disks begin to wait at a higher rate.
+//! Unless the operator states an interval, partitions on fast disks begin to wait at a higher rate, and wait less.
 
 use std::time::Duration;
 
@@ -13,6 +13,9 @@ use tokio::time::Instant;
 
 /// The default interval: about the longest that keeps the p99 latency of a shared subscription below 25 ms.
 pub(crate) const COMMIT_INTERVAL: Duration = Duration::from_millis(17);
+/// The same on fast disks, where it keeps the p99 latency below that of other replicated brokers at 1,000 messages a
+/// second.
+const COMMIT_INTERVAL_ON_FAST_DISKS: Duration = Duration::from_millis(12);
 /// Commands wait only if this many deferrable ones have arrived in the current or the previous [`RATE_WINDOW`].
 const BUSY_COMMANDS: Threshold<u32> = Threshold::new(10, 3);
 /// The same while the disks are fast. Three nodes then commit about 300 messages a second without waiting, for
@@ -85,6 +88,15 @@ impl CommitSchedule {
         };
     }
 
+    fn has_fast_disks(&self) -> bool {
+        self.fast_samples > FAST_SAMPLES_MAX / 2
+    }
+
+    /// The interval for a node whose operator states none.
+    pub(crate) fn default_interval(&self) -> Duration {
+        if self.has_fast_disks() { COMMIT_INTERVAL_ON_FAST_DISKS } else { COMMIT_INTERVAL }
+    }
+
     /// An `interval` of zero never delays a command.
     pub(crate) fn decide(
         &mut self,
@@ -110,11 +122,8 @@ impl CommitSchedule {
 
     /// Whether deferrable commands arrive often enough to share commits.
     pub(crate) fn is_busy(&mut self, now: Instant) -> bool {
-        let busy_commands = if self.fast_samples > FAST_SAMPLES_MAX / 2 {
-            BUSY_COMMANDS_ON_FAST_DISKS.get()
-        } else {
-            BUSY_COMMANDS.get()
-        };
+        let busy_commands =
+            if self.has_fast_disks() { BUSY_COMMANDS_ON_FAST_DISKS.get() } else { BUSY_COMMANDS.get() };
         let elapsed = now.saturating_duration_since(*self.window_start.get_or_insert(now));
         if elapsed >= RATE_WINDOW {
             self.was_busy = self.deferrable_in_window >= busy_commands && elapsed < 2 * RATE_WINDOW;
@@ -176,6 +185,17 @@ mod tests {
         assert_eq!(commits_after(&[&[1; 300], &[2; 13]], 8), as_without_samples);
         assert_eq!(commits_after(&[&[5, 5, 1].repeat(100)], 8), as_without_samples);
         assert_eq!(commits_after(&[&[1; 300]], 1), 29 + 48, "a busy node waits on any disk");
+    }
+
+    #[test]
+    fn the_default_interval_is_shorter_only_while_the_disks_are_fast() {
+        let mut schedule = CommitSchedule::default();
+        let mut interval_after = |latency| {
+            (0..FAST_SAMPLES_MAX).for_each(|_| schedule.note_sync_latency(latency));
+            schedule.default_interval()
+        };
+        let intervals = [FAST_SYNC, FAST_SYNC / 2, Duration::MAX].map(&mut interval_after);
+        assert_eq!(intervals, [COMMIT_INTERVAL, COMMIT_INTERVAL_ON_FAST_DISKS, COMMIT_INTERVAL]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ use super::reported_replicas::reported_replicas;
 use super::round::CommitRound;
 use super::storage::OpenedStorage;
 use crate::interface::disk_space::{DiskReserve, DiskSpace};
-use crate::interface::group_commit::{COMMIT_INTERVAL, CommitDecision};
+use crate::interface::group_commit::CommitDecision;
 use crate::interface::health::SyncLatency;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -378,9 +378,9 @@ impl Host {
     fn take_submitted(&mut self) -> bool {
         let HostContext { peers, layout, is_leaving, .. } = &self.context;
         let may_defer = !is_leaving && !layout.partitions.is_empty();
-        let interval =
-            if may_defer { self.options.commit_interval.unwrap_or(COMMIT_INTERVAL) } else { Duration::ZERO };
         let mut submitted = self.inbox.submitted.lock();
+        let interval = self.options.commit_interval.unwrap_or_else(|| submitted.schedule.default_interval());
+        let interval = if may_defer { interval } else { Duration::ZERO };
         let decision = submitted.schedule.decide(interval, peers.now, || peers.environment.time_ms());
         if let CommitDecision::WaitUntil(due) = decision {
             self.commands_due = Some(due);
