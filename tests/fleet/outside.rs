@@ -270,6 +270,36 @@ fn what_a_listed_device_got_outside_holds_nothing_else_back() {
     assert!(code == 1 && stderr.contains("nothing was changed"), "{stderr}");
 }
 
+/// A device whose new name, alias or certificate was taken kept a leaked password.
+#[test]
+fn a_conflict_holds_back_only_its_own_part_of_a_device() {
+    let site = Site::new();
+    let fleet = |keys: &str| format!("registries: [{{name: plant, devices: [{{id: d1, {keys}}}]}}]");
+    let certificate = |digit: &str| format!("certificates: [{{sha256: '{}'}}]", digit.repeat(64));
+    let alias = |name: &str| format!("topic_aliases: {{{name}: '$devices/{{id}}/events'}}");
+    let own = ["name: pump".to_owned(), alias("mine"), certificate("1")];
+    let taken = ["name: fan".to_owned(), alias("theirs"), certificate("2")];
+    let neighbor = format!("registries: [{{name: plant, devices: [{{id: d2, {}}}]}}]", taken.join(", "));
+    site.write("neighbor.yaml", &neighbor);
+    site.must("apply -f neighbor.yaml");
+    for conflicts in 0..8_u32 {
+        let keys = (0..3).map(|at| if conflicts >> at & 1 == 1 { &taken[at] } else { &own[at] }.as_str());
+        let keys = keys.collect::<Vec<_>>().join(", ");
+        let rest =
+            format!("labels: {{round: '{conflicts}'}}, passwords: {{key{conflicts}: {{generate: true}}}}");
+        let (code, _, stderr) = site.commit(&fleet(&format!("{keys}, {rest}")), "--prune");
+        assert_eq!(code == 0, conflicts == 0, "{stderr}");
+        assert_eq!(stderr.matches("skipping").count(), conflicts.count_ones() as usize, "{stderr}");
+        let device = site.json(&["device", "get", "pump"]);
+        assert_eq!(device["labels"]["round"], conflicts.to_string());
+        let export = site.export();
+        assert!(export.contains("mine") && export.contains(&"1".repeat(64)), "{export}");
+        let passwords = site.json(&["device", "password", "list", "--device-id", "d1"]);
+        assert_eq!(passwords.as_array().unwrap().len(), 1, "{passwords}");
+        assert_eq!(passwords[0]["id"], format!("key{conflicts}"));
+    }
+}
+
 /// One registry too many rejected the whole file, so a stolen device stayed enabled.
 #[test]
 fn a_quota_holds_nothing_else_back() {

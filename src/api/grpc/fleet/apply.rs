@@ -16,8 +16,8 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use rookery_engine::clock;
 use rookery_engine::domain::catalog::{
-    Catalog, Change, Command, Device, MergeOptions, Mutation, Put, PutAttributes, PutChange, PutCredentials,
-    PutEntity, PutResult, Rejection, UnlistedFate,
+    Catalog, Change, Command, Device, MergeOptions, Mutation, Put, PutChange, PutEntity, PutResult,
+    Rejection, UnlistedFate,
 };
 use rookery_engine::domain::id::{FolderId, OperationId};
 use rookery_engine::domain::principal::SpaceId;
@@ -32,7 +32,8 @@ use tonic::{Code, Status};
 
 use super::author::Author;
 use super::failure::{
-    aborts_call, field_of, is_forbidden_by_state, is_over_quota, may_succeed_on_retry, rejection_of,
+    aborts_call, conflicting_part, field_of, is_forbidden_by_state, is_over_quota, may_succeed_on_retry,
+    rejection_of,
 };
 use super::identities::FileIdentities;
 use super::outputs::{FileOutputs, ListedOutput};
@@ -354,53 +355,54 @@ impl Apply {
         self.answer(pb::ApplyResponse { number, ..answer }).await
     }
 
-    /// Skips an object that the rest of the cluster has no room for, except for disabling a device. Rejects any other.
+    /// Skips an object that the rest of the cluster has no room for, and rejects any other. Of an existing device, only
+    /// the conflicting parts are skipped.
     async fn skip_or_refuse(
         &mut self,
         number: u64,
-        put: Put,
+        mut put: Put,
         mut options: ObjectOptions,
-        error: ApiError,
+        mut error: ApiError,
     ) -> Result<(), Status> {
-        let catalog = self.shared.machine.read(Catalog::clone);
-        let is_foreign = |id: &str| {
-            let listed = self.shared.listed.lock();
-            let own = listed.options_of_device(&put, &options.merge, &catalog).file;
-            listed.is_not_renamed(id)
-                || !listed.has_device(id)
-                    && catalog.device(id).is_some_and(|it| own.is_some_and(|own| own.id != it.file))
-        };
         let is_device = matches!(put.entity, PutEntity::Device { .. });
         if is_device && self.outputs.is_owner_skipped(number) {
             return self
                 .answer(pb::ApplyResponse { number, ..report::skipped(&"its registry was skipped") })
                 .await;
         }
-        if !is_forbidden_by_state(&put, &error, &catalog, is_foreign) {
-            return self.refuse(number, error).await;
-        }
-        let skipped = report::skipped(&error);
-        let PutEntity::Device { registry, disabled, .. } = &put.entity else {
-            self.outputs.note_skipped_owner(number);
-            return self.answer(pb::ApplyResponse { number, ..skipped }).await;
-        };
-        let Some(device) = superseded::existing_device(&put, &catalog) else {
-            return self.answer(pb::ApplyResponse { number, ..skipped }).await;
-        };
-        let (registry, disabled) = (registry.clone(), disabled.filter(|is_disabled| *is_disabled));
-        let status = Put {
-            attributes: PutAttributes { id: Some(device.id.as_str().into()), ..PutAttributes::default() },
-            credentials: PutCredentials::default(),
-            entity: PutEntity::Device { registry, device_type: None, topic_aliases: None, disabled },
-            ..put
-        };
-        options.merge = MergeOptions::default();
-        match Arc::clone(&self.shared).attempt(number, Ok(status), options).await.outcome {
-            Ok(mut applied) => {
-                applied.answer.unapplied.extend(skipped.unapplied);
-                self.accept(number, applied).await
+        let mut unapplied = Vec::new();
+        loop {
+            let catalog = self.shared.machine.read(Catalog::clone);
+            let is_foreign = |id: &str| {
+                let listed = self.shared.listed.lock();
+                let own = listed.options_of_device(&put, &options.merge, &catalog).file;
+                listed.is_not_renamed(id)
+                    || !listed.has_device(id)
+                        && catalog.device(id).is_some_and(|it| own.is_some_and(|own| own.id != it.file))
+            };
+            if !is_forbidden_by_state(&put, &error, &catalog, is_foreign) {
+                return self.report(number, Err(error)).await;
             }
-            Err((_, error)) => self.report(number, Err(error)).await,
+            let part =
+                conflicting_part(&error).filter(|(kind, _)| !options.merge.withheld_parts.contains(kind));
+            let Some(((kind, key), device)) = part.zip(superseded::existing_device(&put, &catalog)) else {
+                if !is_device {
+                    self.outputs.note_skipped_owner(number);
+                }
+                return self.answer(pb::ApplyResponse { number, ..report::skipped(&error) }).await;
+            };
+            unapplied.extend(report::skipped_part(key, &error).unapplied);
+            options.merge.withheld_parts.push(kind);
+            put.attributes.id = Some(device.id.as_str().into());
+            let attempt = Arc::clone(&self.shared).attempt(number, Ok(put), options).await;
+            match attempt.outcome {
+                Ok(mut applied) => {
+                    applied.answer.unapplied.extend(unapplied);
+                    return self.accept(number, applied).await;
+                }
+                Err((Some(stated), next)) => (put, options, error) = (stated, attempt.options, next),
+                Err((None, error)) => return self.report(number, Err(error)).await,
+            }
         }
     }
 

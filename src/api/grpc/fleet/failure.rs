@@ -92,6 +92,17 @@ pub(super) fn is_over_quota(error: &ApiError) -> bool {
     )
 }
 
+/// The part of a device that another device has, with its key in a fleet file.
+pub(super) fn conflicting_part(error: &ApiError) -> Option<(PartKind, &str)> {
+    let kind = match rejection_of(error)? {
+        Rejection::NameTaken { .. } => PartKind::Name,
+        Rejection::AliasConflict { .. } => PartKind::Alias,
+        Rejection::CertificateTaken { .. } => PartKind::Certificate,
+        _ => return None,
+    };
+    Some((kind, field_of(error)))
+}
+
 /// Whether the rest of the cluster, and no mistake in the file, forbids a put: a quota is reached, or
 /// another device has the device's name, alias or certificate, and either got it outside a fleet file or `is_foreign`.
 pub(super) fn is_forbidden_by_state(

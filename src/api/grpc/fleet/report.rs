@@ -55,5 +55,10 @@ fn unapplied_to_pb(part: &UnappliedPart) -> pb::UnappliedPart {
 
 /// The response for an object that is skipped as a whole.
 pub(super) fn skipped(reason: &impl ToString) -> pb::ApplyResponse {
-    answer_of(&UnappliedPart::skipped("", reason.to_string(), SkipRemedy::Other))
+    skipped_part("", reason)
+}
+
+/// The same for one key of an object.
+pub(super) fn skipped_part(key: &str, reason: &impl ToString) -> pb::ApplyResponse {
+    answer_of(&UnappliedPart::skipped(key, reason.to_string(), SkipRemedy::Other))
 }

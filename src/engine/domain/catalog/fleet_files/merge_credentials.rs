@@ -79,6 +79,12 @@ impl PartMerge<'_> {
         let (catalog, wanted) = (self.catalog, &mut put.credentials);
         let certificates = catalog.certificates_of(owner).unwrap_or_default();
         let passwords = catalog.passwords_of(owner).unwrap_or_default();
+        let keeps_certificates = self.options.withheld_parts.contains(&PartKind::Certificate);
+        if keeps_certificates {
+            wanted.certificates.clear();
+            wanted.is_all = wanted.prunes(PrunableKind::Passwords);
+            wanted.kept_kind = wanted.is_all.then_some(PrunableKind::Certificates);
+        }
         let listed_count = wanted.certificates.len() + wanted.passwords.len();
         for removal in report.removals.iter().filter(|it| it.is_skipped) {
             wanted.certificates.retain(|it| removal.item != Revived::Certificate(it.fingerprint.clone()));
@@ -121,8 +127,9 @@ impl PartMerge<'_> {
             listed: wanted.passwords.iter().map(|it| password_part(&it.id)).collect(),
             is_complete: wanted.prunes(PrunableKind::Passwords),
         };
-        let [spared_certificates, spared_passwords] =
-            [of_certificates, of_passwords].map(|list| self.credential_list(list, lists_deleted));
+        let spared_certificates =
+            if keeps_certificates { None } else { self.credential_list(of_certificates, lists_deleted) };
+        let spared_passwords = self.credential_list(of_passwords, lists_deleted);
         for held in spared_certificates.iter().flatten().map(|position| &certificates[*position]) {
             let (digest, fingerprint) = (held.digest, held.fingerprint.clone());
             wanted.certificates.push(NewCertificate { digest, fingerprint, certificate_data: Arc::from("") });

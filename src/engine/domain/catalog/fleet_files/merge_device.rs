@@ -124,6 +124,8 @@ impl<'a> PartMerge<'a> {
         else {
             return;
         };
+        let withheld = &self.options.withheld_parts;
+        attributes.name.take_if(|_| withheld.contains(&PartKind::Name));
         // A put without an ID finds its device by the name.
         if attributes.id.is_some() {
             self.device_name(device, &mut attributes.name);
@@ -131,7 +133,9 @@ impl<'a> PartMerge<'a> {
         self.text(PartKind::Description, &device.description, &mut attributes.description);
         self.status(device.is_disabled, disabled);
         self.labels(attributes, device, effect);
-        if topic_aliases.is_some() || self.options.resets() && !device.topic_aliases.is_empty() {
+        if withheld.contains(&PartKind::Alias) {
+            *topic_aliases = None;
+        } else if topic_aliases.is_some() || self.options.resets() && !device.topic_aliases.is_empty() {
             let resolve = |(alias, target): (&SmolStr, &SmolStr)| {
                 (alias.clone(), SmolStr::new(target.replace(ID_PLACEHOLDER, device.id.as_str())))
             };

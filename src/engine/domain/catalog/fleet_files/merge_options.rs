@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::file_id::FileId;
 use super::writer_table::KnownFile;
+use super::writer_table::PartKind;
 use crate::domain::timestamp::Timestamp;
 
 /// The file of an object, and what the caller allows for it.
@@ -42,6 +43,8 @@ pub struct MergeOptions {
     pub started_at: Timestamp,
     /// If set, all changes of the session expiry and the queue limits are skipped, for this reason.
     pub withheld_limits: Option<String>,
+    /// Whether a device keeps its name, aliases or certificates, because another device has what the file states.
+    pub withheld_parts: Vec<PartKind>,
 }
 
 /// Whether outside changes of an object may be overwritten.
