@@ -31,12 +31,13 @@ impl PartitionActions for OwnerActions<'_> {
         self.peers.send(requester.node_id, item(requester.partition, requester.call, Body::Answer(answer)));
     }
 
-    fn answer_locally(&mut self, requester: RequestOrigin, answer: Box<dyn Any + Send>) -> bool {
-        let is_local = requester.node_id == self.peers.own_id;
-        if is_local {
-            self.peers.own_answers.push_back((requester, LeaderAnswer::Local(answer)));
-        }
-        is_local
+    fn is_local(&self, requester: RequestOrigin) -> bool {
+        requester.node_id == self.peers.own_id
+    }
+
+    fn answer_locally(&mut self, requester: RequestOrigin, answer: Box<dyn Any + Send>) {
+        debug_assert!(self.is_local(requester), "only bytes can be sent to another node");
+        self.peers.own_answers.push_back((requester, LeaderAnswer::Local(answer)));
     }
 
     fn has_room(&self, node_id: u64) -> bool {

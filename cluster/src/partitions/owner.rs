@@ -114,11 +114,12 @@ pub trait PartitionActions {
     /// Answers a request.
     fn answer(&mut self, requester: RequestOrigin, answer: Bytes);
 
-    /// Answers a request of this node without encoding the response. Returns false, and does nothing, if the request
-    /// is from another node. Such responses take no room in a stream, so the owner must limit them.
-    fn answer_locally(&mut self, _requester: RequestOrigin, _answer: Box<dyn Any + Send>) -> bool {
-        false
-    }
+    /// Whether a request is from this node.
+    fn is_local(&self, requester: RequestOrigin) -> bool;
+
+    /// Answers a request of this node without encoding the response. Such responses take no room in a stream, so the
+    /// owner must limit them.
+    fn answer_locally(&mut self, requester: RequestOrigin, answer: Box<dyn Any + Send>);
 
     /// Whether the stream to a node has room for more responses.
     fn has_room(&self, node_id: u64) -> bool;

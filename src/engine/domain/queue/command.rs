@@ -22,6 +22,22 @@ pub struct QueueBatch {
     pub commands: Vec<QueueCommand>,
 }
 
+impl QueueBatch {
+    /// Copies each message for an output that is only a small part of the batch's `encoded_bytes`. Outputs can then
+    /// hold the leader's messages for any time, without keeping the rest of the batch in memory.
+    pub fn detach_output_messages(&mut self, encoded_bytes: usize) {
+        for command in &mut self.commands {
+            if let QueueCommand::Append(_, message) | QueueCommand::Transfer(Transfer { message, .. }) =
+                command
+                && message.envelope.is_some()
+                && encoded_bytes > 2 * message.bytes()
+            {
+                *message = Arc::new(message.with_own_memory());
+            }
+        }
+    }
+}
+
 /// One state transition of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueCommand {
@@ -229,4 +245,41 @@ pub struct Backfill {
     pub since: (u64, u32),
     /// The last topic that was scanned; empty at the start.
     pub after: SmolStr,
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::domain::queue::envelope::{MessageIdGenerator, MessageIdSource};
+
+    #[test]
+    fn a_message_for_an_output_keeps_at_most_twice_its_size_in_memory() {
+        let encoded = Bytes::from(vec![7; 1000]);
+        for (payload_bytes, is_for_output, is_copied) in
+            [(10, true, true), (499, true, true), (500, true, false), (10, false, false)]
+        {
+            let payload = encoded.slice(..payload_bytes);
+            let mut message = QueuedMessage::new(
+                Timestamp::default(),
+                Bytes::new(),
+                QoS::AtLeastOnce,
+                Bytes::new(),
+                payload,
+            );
+            if is_for_output {
+                message = message.enveloped(&MessageIdGenerator::default(), MessageIdSource::Node(1), None);
+            }
+            let original = QueueBatch {
+                commands: vec![QueueCommand::Append(Vec::new(), Arc::new(message))],
+                ..QueueBatch::default()
+            };
+            let mut batch = original.clone();
+            batch.detach_output_messages(encoded.len());
+            assert_eq!(batch, original);
+            let QueueCommand::Append(_, message) = &batch.commands[0] else { unreachable!() };
+            assert_eq!(message.payload.as_ptr() != encoded.as_ptr(), is_copied, "{payload_bytes} bytes");
+        }
+    }
 }

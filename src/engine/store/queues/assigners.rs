@@ -14,7 +14,6 @@ use crate::domain::queue::command::{Discard, QueueCommand};
 use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::ledger::DropReason;
 use crate::domain::queue::state::Queue;
-use crate::store::wire::queue_request::QueueAnswer;
 
 #[derive(Default)]
 pub(super) struct Assigners {
@@ -76,8 +75,7 @@ impl Assigners {
                     ..QueuePage::default()
                 };
                 assigner.answered(&assignment, page.end());
-                turn.actions
-                    .answer(assignment.requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
+                turn.send_page(assignment.requester, page, false);
             }
             if assigner.next(&queue.state, |_| true).is_some() {
                 self.ready.insert(id);

@@ -285,8 +285,6 @@ fn answer(waiting: &Waiting, queue: &Queue, turn: &mut LeaderTurn<'_>) -> io::Re
     };
     let page = QueuePage { first, messages, sent: state.sent, exchanges, has_ledger: turn.has_ledgers() };
     let has_large = page.messages.iter().any(|message| message.is_large());
-    if !has_large || !turn.actions.answer_locally(waiting.requester, Box::new(page.clone())) {
-        turn.actions.answer(waiting.requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
-    }
+    turn.send_page(waiting.requester, page, has_large);
     Ok(true)
 }

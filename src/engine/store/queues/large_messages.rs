@@ -25,10 +25,8 @@ impl LargeMessages {
     /// The page in the response to a fetch; `None` if it cannot be decoded.
     pub(super) fn page(&self, answer: LeaderAnswer, partition: u16) -> Option<QueuePage> {
         // The leader's own messages are parts of whole commands, which a slow client must not keep in memory.
-        let (mut page, must_copy) = match answer {
-            LeaderAnswer::Local(page) => (*page.downcast::<QueuePage>().ok()?, true),
-            LeaderAnswer::Encoded(bytes) => (QueueAnswer::decode(bytes, partition).ok()?.page, false),
-        };
+        let must_copy = matches!(answer, LeaderAnswer::Local(_));
+        let mut page = QueueAnswer::from_leader(answer, partition)?.page;
         for message in &mut page.messages {
             if let Some(known) = self.find(message) {
                 *message = known;

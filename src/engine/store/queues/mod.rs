@@ -236,8 +236,7 @@ impl Queues {
         on_page: impl FnOnce(Option<QueuePage>) + Send + 'static,
     ) -> PendingRequest {
         self.partitions.request(partition, request.encode(), move |answer| {
-            let answer = answer.encoded().and_then(|answer| QueueAnswer::decode(answer, partition).ok());
-            on_page(answer.map(|answer| answer.page));
+            on_page(QueueAnswer::from_leader(answer, partition).map(|answer| answer.page));
         })
     }
 
@@ -247,7 +246,7 @@ impl Queues {
             self.partitions.request(partition, request.encode(), |answer| drop(sender.send(answer)));
         let answer = tokio::time::timeout(ANSWER_WAIT, receiver).await.ok().and_then(Result::ok);
         answer
-            .and_then(|answer| QueueAnswer::decode(answer.encoded()?, partition).ok())
+            .and_then(|answer| QueueAnswer::from_leader(answer, partition))
             .ok_or(QueueError::Unavailable { partition })
     }
 

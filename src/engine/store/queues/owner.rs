@@ -369,7 +369,10 @@ impl PartitionOwner for QueueOwner {
             leader.note_own_command_applied();
         }
         // Copy the command, or a queued message would keep the whole network frame in memory.
-        let batch = decode_batch(Bytes::copy_from_slice(&command)).map_err(damaged)?;
+        let mut batch = decode_batch(Bytes::copy_from_slice(&command)).map_err(damaged)?;
+        if leader.is_some() {
+            batch.detach_output_messages(command.len());
+        }
         let mut changed = Vec::new();
         saved.machine.apply(origin, batch, |queue, effect| {
             if cfg!(debug_assertions) && changed.last() != Some(&queue) {

@@ -12,7 +12,7 @@ use super::turn::LeaderTurn;
 use crate::domain::catalog::Catalog;
 use crate::domain::queue::QueueId;
 use crate::domain::queue::feed::QueuePage;
-use crate::store::wire::queue_request::{QueueAnswer, QueueRead};
+use crate::store::wire::queue_request::QueueRead;
 
 /// The maximum number of waiting requests per queue. Beyond this limit, the oldest request gets an empty page, and its
 /// reader may retry.
@@ -69,7 +69,9 @@ impl Readers {
                         exchanges: state.exchanges.clone(),
                         ..QueuePage::default()
                     };
-                    turn.actions.answer(requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
+                    // A message from the disk is part of a stored page, which a slow reader must not keep in memory.
+                    let is_in_memory = first.number >= queue.first_unsaved();
+                    turn.send_page(requester, page, is_in_memory);
                 } else {
                     left.push((requester, read));
                     self.ready.insert(id);

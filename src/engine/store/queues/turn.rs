@@ -7,19 +7,21 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::partitions::PartitionActions;
+use rookery_cluster::partitions::{PartitionActions, RequestOrigin};
 use rookery_thresholds::Threshold;
 
 use super::directory::QueueDirectory;
 use super::saved::SavedPartition;
 use crate::domain::catalog::Catalog;
 use crate::domain::queue::command::{QueueBatch, QueueCommand, appended_bytes};
+use crate::domain::queue::feed::QueuePage;
 use crate::domain::queue::state::{Queue, QueueState};
 use crate::domain::queue::{QueueId, QueueLimits, QueuePosition, QueuedMessage};
 use crate::domain::session::SessionId;
 use crate::domain::stamp::Stamp;
 use crate::domain::timestamp::Timestamp;
 use crate::store::wire::queue::encode_batch;
+use crate::store::wire::queue_request::QueueAnswer;
 
 /// The work budget of one leader per turn, in bytes read or written; each step costs at least [`STEP_BYTES`]. Reads
 /// block the thread that also runs Raft, so a backlog is read in slices.
@@ -188,6 +190,15 @@ impl<'a> LeaderTurn<'a> {
         }
         self.spent_bytes += bytes;
         Ok(())
+    }
+
+    /// Answers a request. With `may_share`, a requester on this node gets the leader's messages instead of copies.
+    pub(super) fn send_page(&mut self, requester: RequestOrigin, page: QueuePage, may_share: bool) {
+        if may_share && self.actions.is_local(requester) {
+            self.actions.answer_locally(requester, Box::new(page));
+        } else {
+            self.actions.answer(requester, QueueAnswer { page, ..QueueAnswer::default() }.encode());
+        }
     }
 
     /// Proposes commands that take effect together. The budget of a turn bounds their size.

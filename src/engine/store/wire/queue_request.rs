@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use rookery_cluster::partitions::LeaderAnswer;
 use rookery_proto::rookery::storage::v1 as pb;
 
 use super::exchanges::{
@@ -211,6 +212,14 @@ impl QueueAnswer {
             exchanges: self.page.exchanges.as_deref().map(exchanges_to_wire),
         };
         answer.encode_to_vec().into()
+    }
+
+    /// `None` if the response cannot be decoded.
+    pub fn from_leader(answer: LeaderAnswer, partition: u16) -> Option<Self> {
+        match answer {
+            LeaderAnswer::Encoded(bytes) => Self::decode(bytes, partition).ok(),
+            LeaderAnswer::Local(page) => Some(Self { page: *page.downcast().ok()?, ..Self::default() }),
+        }
     }
 
     pub fn decode(bytes: Bytes, partition: u16) -> Result<Self, WireError> {

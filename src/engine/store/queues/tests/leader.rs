@@ -62,6 +62,12 @@ impl PartitionActions for UnusedNode {
 
     fn answer(&mut self, _: RequestOrigin, _: Bytes) {}
 
+    fn is_local(&self, _: RequestOrigin) -> bool {
+        false
+    }
+
+    fn answer_locally(&mut self, _: RequestOrigin, _: Box<dyn std::any::Any + Send>) {}
+
     fn has_room(&self, _: u64) -> bool {
         true
     }
