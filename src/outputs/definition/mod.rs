@@ -90,7 +90,7 @@ pub(crate) struct Definition {
     pub alarm: Option<AlarmDefinition>,
     pub format: RecordFormat,
     pub batch: BatchLimits,
-    /// Whether batches start at multiples of `batch.wait`, together with those of the node's other alarm rules.
+    /// Whether batches start on ticks, together with those of the node's other alarm rules.
     pub has_aligned_batches: bool,
     pub parallel: usize,
     pub timeout: Duration,

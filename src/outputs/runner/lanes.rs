@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_engine::domain::queue::{QueuePosition, QueuedMessage};
@@ -30,6 +31,8 @@ const BLAMED_TOPICS_MAX: usize = 256;
 const OVERDRAWN_LANES_MAX: usize = 2;
 /// An empty lane keeps space for this many messages, so that light traffic needs no allocation.
 const SPARE_MESSAGES_MAX: usize = 4;
+/// Aligned lanes read this long before a batch, which leaves time for the pages to arrive.
+const READ_LEAD: Duration = Duration::from_millis(10);
 
 /// Identifies a lane. `generation` changes each time this node starts reading the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +103,8 @@ struct Lane {
     /// Where the next page begins.
     next: Option<QueuePosition>,
     reads: LaneReads,
+    /// A busy aligned lane reads once per batch, and not before this time.
+    read_due: Option<Instant>,
     /// Finished and not yet acknowledged.
     done: Vec<DoneRange>,
 }
@@ -190,14 +195,21 @@ impl Lanes {
         Self { is_strictly_ordered, ..Self::default() }
     }
 
+    /// Starts batches on the ticks that `ticks` returns for an interval. No message waits longer than `wait`, which
+    /// includes the time between a read and its batch.
     #[must_use]
-    pub fn aligned_to(self, ticks: Option<Ticks>) -> Self {
-        Self { ticks, ..self }
+    pub fn aligned_to(self, wait: Duration, ticks: impl FnOnce(Duration) -> Ticks) -> Self {
+        Self { ticks: Some(ticks(wait - READ_LEAD)), ..self }
     }
 
-    /// `None` unless batches are aligned.
-    pub fn next_tick(&self, now: Instant) -> Option<Instant> {
-        self.ticks.map(|ticks| ticks.after(now))
+    /// From when the pages of the next batch are needed. `None` unless batches are aligned.
+    pub fn pages_needed_at(&self, now: Instant) -> Option<Instant> {
+        self.ticks.map(|ticks| ticks.after(now) - READ_LEAD)
+    }
+
+    /// When [`Self::begin_reading`] starts the next deferred read.
+    pub fn next_read_due(&self) -> Option<Instant> {
+        self.lanes.values().filter_map(|lane| lane.read_due).min()
     }
 
     /// Whether a message was finished since the last call.
@@ -251,8 +263,12 @@ impl Lanes {
 
     /// Reserves a page for each lane that has room and no read in flight, and returns those lanes with their next
     /// positions. The caller must start the reads.
-    pub fn begin_reading(&mut self, memory: &mut PageMemory) -> Vec<LaneRead> {
+    pub fn begin_reading(&mut self, memory: &mut PageMemory, now: Instant) -> Vec<LaneRead> {
         let begin = |(partition, lane): (&u16, &mut Lane)| {
+            lane.read_due.take_if(|due| *due <= now);
+            if lane.read_due.is_some() {
+                return None;
+            }
             let turn = self.overdrawn.iter().position(|it| it == partition);
             if turn.is_some_and(|turn| turn >= OVERDRAWN_LANES_MAX || !lane.reads.covers(lane.weight)) {
                 return None;
@@ -298,12 +314,16 @@ impl Lanes {
     pub fn add_page(&mut self, id: LaneId, arrived: ArrivingPage, read_at: Instant, memory: &mut PageMemory) {
         let is_admitted = self.admit(id, &arrived, memory);
         let Some(page) = arrived.page.filter(|page| is_admitted && !page.messages.is_empty()) else { return };
+        let ticks = self.ticks.filter(|_| !self.overdrawn.contains(&id.partition));
         let Some(lane) = self.lane(id) else { return };
         // The position went backwards, so the partition was lost and recreated.
         if lane.next.is_some_and(|next| page.first < next) {
             return self.begin(id.partition);
         }
         lane.next = Some(page.end());
+        lane.read_due = ticks
+            .filter(|_| !lane.reads.has_backlog())
+            .map(|ticks| ticks.after(read_at + READ_LEAD) - READ_LEAD);
         // A message that holds back the whole lane can be judged as soon as there is another to compare it with.
         for hold in lane.holds.iter_mut().filter(|hold| hold.publisher.is_none() && hold.messages.len() == 1)
         {
@@ -346,10 +366,10 @@ impl Lanes {
             let messages: usize = free.iter().map(|lane| lane.waiting.len()).sum();
             let bytes =
                 free.iter().map(|lane| lane.weight).sum::<usize>() - messages * MESSAGE_OVERHEAD_BYTES;
-            // A lane that is not reading is full, so waiting for more messages would only delay it.
+            // A lane that is not about to read is full, so waiting for more messages would only delay it.
             if messages < limits.messages
                 && bytes < limits.bytes
-                && free.iter().all(|lane| lane.reads.is_reading())
+                && free.iter().all(|lane| lane.reads.is_reading() || lane.read_due.is_some())
             {
                 return Gathered::Until(hold_due.map_or(due, |other| other.min(due)));
             }

@@ -31,7 +31,7 @@ fn arriving(page: QueuePage) -> ArrivingPage {
 
 fn read(lanes: &mut Lanes) -> Vec<LaneId> {
     let mut memory = ample_memory(lanes);
-    lanes.begin_reading(&mut memory).iter().map(|read| read.lane).collect()
+    lanes.begin_reading(&mut memory, Instant::now()).iter().map(|read| read.lane).collect()
 }
 
 /// Completes each requested read with these messages, and starts the next reads.
@@ -88,7 +88,7 @@ fn a_lane_is_in_one_batch_at_a_time_and_acknowledges_only_what_is_done() {
 fn an_aligned_batch_is_due_at_the_next_tick_unless_it_is_full() {
     let now = Instant::now();
     let tick = now + LIMITS.wait / 4;
-    let mut lanes = Lanes::default().aligned_to(Some(Ticks::new(tick, LIMITS.wait)));
+    let mut lanes = Lanes::default().aligned_to(LIMITS.wait, |interval| Ticks::new(tick, interval));
     lanes.set_partitions(0b11);
     let asked = read(&mut lanes);
     feed(&mut lanes, &asked[..1], 0..1, now);
@@ -96,6 +96,58 @@ fn an_aligned_batch_is_due_at_the_next_tick_unless_it_is_full() {
     assert_eq!(places(&batch(&mut lanes, tick)), [(0, 0)]);
     feed(&mut lanes, &asked[1..], 0..3, tick);
     assert_eq!(places(&batch(&mut lanes, tick)), [(1, 0), (1, 1), (1, 2)]);
+}
+
+/// Follows a runner for three seconds in steps of 1 ms, with a message every `gap_ms`. Returns the number of reads, and
+/// the longest wait of a message for its batch.
+fn follow_aligned_lane(gap_ms: u64, wait: Duration) -> (usize, Duration) {
+    let (start, ms) = (Instant::now(), Duration::from_millis);
+    let limits = BatchLimits { messages: 1000, bytes: 1 << 20, wait };
+    let mut lanes = Lanes::default().aligned_to(wait, |interval| Ticks::new(start + ms(37), interval));
+    lanes.set_partitions(1);
+    let mut memory = ample_memory(&lanes);
+    let message = Arc::new(QueuedMessage::new(
+        Timestamp::default(),
+        "t".into(),
+        QoS::AtLeastOnce,
+        Bytes::new(),
+        Bytes::new(),
+    ));
+    let (mut in_flight, mut next, mut reads, mut longest) = (None, 0, 0, Duration::ZERO);
+    for time_ms in 0..3000 {
+        let (now, end) = (start + ms(time_ms), time_ms / gap_ms + 1);
+        for read in lanes.begin_reading(&mut memory, now) {
+            in_flight = Some(read.lane);
+            reads += 1;
+        }
+        if let Some(lane) = in_flight.take_if(|_| next < end) {
+            let messages = (next..end).map(|_| Arc::clone(&message)).collect();
+            let page = QueuePage {
+                first: QueuePosition { number: next, offset: next },
+                messages,
+                ..QueuePage::default()
+            };
+            lanes.add_page(lane, arriving(page), now, &mut memory);
+            next = end;
+        }
+        if let Gathered::Batch(batch) = lanes.gather(limits, false, now) {
+            longest = longest.max(ms(time_ms - batch.messages[0].place.start.number * gap_ms));
+            batch.messages.iter().for_each(|it| _ = lanes.settle(it));
+            lanes.release_memory(&mut memory);
+        }
+    }
+    assert!((next + 1) * gap_ms + wait.as_millis() as u64 > 3000, "the lane keeps reading");
+    (reads, longest)
+}
+
+#[test]
+fn an_aligned_lane_reads_once_per_batch_and_delays_no_message_beyond_the_wait() {
+    let wait = Duration::from_millis(100);
+    for gap_ms in 1..300 {
+        let (reads, longest) = follow_aligned_lane(gap_ms, wait);
+        assert!(longest <= wait, "{longest:?} with a message every {gap_ms} ms");
+        assert!(reads <= 36, "{reads} reads with a message every {gap_ms} ms");
+    }
 }
 
 #[test]
@@ -176,7 +228,7 @@ fn lanes_take_turns_with_messages_that_exceed_the_pool() {
     let mut delivered = Vec::new();
     for _ in 0..8 {
         lanes.release_memory(&mut memory);
-        for LaneRead { lane, from, .. } in lanes.begin_reading(&mut memory) {
+        for LaneRead { lane, from, .. } in lanes.begin_reading(&mut memory, Instant::now()) {
             let (first, messages) = (from.unwrap_or_default(), vec![Arc::clone(&large)]);
             lanes.add_page(
                 lane,
@@ -218,7 +270,7 @@ fn outputs_take_turns_with_messages_that_exceed_the_pool() {
             let arrive = |read: LaneRead| {
                 (read.lane, ArrivingPage::new(Some(page.clone()), read.limits, &pool.arriving_pages))
             };
-            arrived.push(lanes.begin_reading(memory).pop().map(arrive));
+            arrived.push(lanes.begin_reading(memory, Instant::now()).pop().map(arrive));
         }
         assert_eq!(arrived.iter().flatten().filter(|(_, it)| it.page.is_some()).count(), 1);
         for ((lanes, memory), arrived) in outputs[finished..].iter_mut().zip(arrived) {

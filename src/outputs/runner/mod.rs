@@ -53,9 +53,6 @@ use crate::record::Renderer;
 use crate::targets;
 use crate::turns::{ShortTurns, TurnQueue, ValueMemory};
 
-/// A runner with aligned batches takes its pages this long before a batch, which leaves time to read the messages that
-/// were queued behind them.
-const READ_LEAD: Duration = Duration::from_millis(10);
 /// How long a stopping runner waits for responses, and then for its acknowledgements to commit.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 /// How often a runner with a loan or an overdraft checks whether other outputs need the memory.
@@ -184,8 +181,9 @@ async fn run_once(assignment: RunnerAssignment) -> Result<(), JoinError> {
             runner.schedule.acknowledge_later(&state);
         }
         let loan_check_at = (runner.has_loan() || runner.is_overdrawn()).then(|| now() + LOAN_CHECK_INTERVAL);
-        let wake_at = [batch_at, loan_check_at, resume_at].into_iter().flatten().min();
-        let pages_at = state.lanes.lock().next_tick(now()).map(|tick| tick - READ_LEAD);
+        let read_at = resume_at.or_else(|| state.lanes.lock().next_read_due());
+        let wake_at = [batch_at, loan_check_at, read_at].into_iter().flatten().min();
+        let pages_at = state.lanes.lock().pages_needed_at(now());
         tokio::select! {
             Some(result) = next_page(&mut answers, pages_at) => runner.add_page(result),
             charge = runner.overdraft_wait.until_granted() => runner.read_ahead.granted = Some(charge),
@@ -227,9 +225,11 @@ async fn prepare(assignment: RunnerAssignment) -> RunnerState {
     loop {
         match targets::open(&host, &output, &health).await {
             Ok((definition, target, secrets)) => {
-                let ticks = definition.has_aligned_batches.then(|| schedule.ticks(definition.batch.wait));
+                let mut lanes = Lanes::new(target.transactional().is_some());
+                if definition.has_aligned_batches {
+                    lanes = lanes.aligned_to(definition.batch.wait, |interval| schedule.ticks(interval));
+                }
                 let renderer = Renderer::new(definition, output.space.clone(), output.id.to_string());
-                let lanes = Lanes::new(target.transactional().is_some()).aligned_to(ticks).into();
                 let memory = RecordMemory::new(&host.memory);
                 let parallel = renderer.definition.parallel.min(target.parallel_max());
                 return RunnerState {
@@ -240,7 +240,7 @@ async fn prepare(assignment: RunnerAssignment) -> RunnerState {
                     renderer,
                     target,
                     secrets,
-                    lanes,
+                    lanes: lanes.into(),
                     memory,
                     parallel,
                     requests: Arc::new(Semaphore::new(parallel)),
@@ -318,7 +318,7 @@ impl Runner {
 
     fn read(&mut self) {
         let RunnerState { host, output, lanes, changed, .. } = &*self.state;
-        let reads = lanes.lock().begin_reading(&mut self.read_ahead);
+        let reads = lanes.lock().begin_reading(&mut self.read_ahead, now());
         for LaneRead { lane, from, limits } in reads {
             let (messages_max, bytes_max) = (limits.messages_max() as u32, limits.bytes_max() as u32);
             let read = QueueRead { queue: output.id, from, messages_max, bytes_max, waits: limits.waits };

@@ -93,6 +93,10 @@ impl LaneReads {
         self.in_flight.is_some()
     }
 
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+
     /// Whether the lane's messages, which have this weight, are charged in full.
     pub fn covers(&self, weight: usize) -> bool {
         weight <= self.charged
