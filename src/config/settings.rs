@@ -253,7 +253,7 @@ settings! {
         /// Rate limit for incoming replica transfers. The minimum lets a chunk arrive before its request times out.
         move_bytes_per_second_max: u64 = 50 * 1024 * 1024, 1024 * 1024..=u64::MAX;
         /// How long a busy node collects queued and stored messages for one commit; 0: never wait.
-        /// Without a value, that is 17 ms. A cluster on fast disks takes 12 ms, and counts as busy only at a higher rate.
+        /// Without a value, that is 17 ms, or 12 ms and only from a higher rate in a cluster on fast disks.
         commit_interval_ms: Option<u64> = None;
         /// The pause between two comparisons of the replicas of a partition; 0: compare only on request.
         verify_interval_s: u64 = 6 * 3600, ANY;
