@@ -58,8 +58,12 @@ def a_closing_connection_returns_its_commands(stage):
     """A QoS 0 command in the outbox counted as sent, although the connection ended before it was written."""
     fleet = Fleet(stage)
     device = slow_device(fleet).subscribe(FILTER, 0)
-    download(RawClient.connected(fleet.node, REGISTRY), range(CHUNKS))
+    backend = RawClient.connected(fleet.node, REGISTRY).subscribe("$devices/d1/events", 0)
+    download(backend, range(CHUNKS))
     command = fleet.send(b"returned")
+    # Once the device's thread has routed this event, it has also taken the command from its inbox.
+    device.start_publish("$devices/d1/events", "alive", 1, qos=0)
+    same(backend.take(1), ["alive"])
     device.socket.close()
     fleet.until_command(command, status="waiting")
     same(slow_device(fleet).take(1), ["returned"])
