@@ -4,8 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::file_id::FileId;
-use super::writer_table::KnownFile;
-use super::writer_table::PartKind;
+use super::writer_table::{KnownFile, PartKind};
 use crate::domain::timestamp::Timestamp;
 
 /// The file of an object, and what the caller allows for it.
@@ -43,7 +42,7 @@ pub struct MergeOptions {
     pub started_at: Timestamp,
     /// If set, all changes of the session expiry and the queue limits are skipped, for this reason.
     pub withheld_limits: Option<String>,
-    /// Whether a device keeps its name, aliases or certificates, because another device has what the file states.
+    /// The kinds of parts that a device keeps unchanged, because another device has what the file states.
     pub withheld_parts: Vec<PartKind>,
 }
 
